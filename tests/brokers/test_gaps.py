@@ -24,7 +24,7 @@ from bothends.repairs.topic_records import newest
 from bothends.stores import open_store
 from bothends.testing.conformance.members import publish
 from bothends.testing.conformance.topics import log_of, values
-from bothends.verification.consumer_progress import ByPositions
+from bothends.verification.consumer_progress import LogProgress
 from tests.admin.shelf import Shelf
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database
@@ -137,4 +137,4 @@ def test_markers_and_aborted_records_of_kafka_count_for_nothing(kafka: Any, kafk
     until(lambda: kafka.lag(topic, [topic])[0].high == 8)
     assert {value for page in newest(kafka, topic, 2) for value in values(page)} >= {b"1", b"2"}
     kafka.set_position(topic, RecordPosition(topic, 0, 5))
-    assert ByPositions(kafka, topic, [topic], 0.0).passed(7, 0.0) == 7
+    assert LogProgress(kafka, topic, [topic], 0.0).caught_up_to(7, 0.0) == 7

@@ -18,8 +18,8 @@ from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeld, SqliteLeases
 from bothends.stores.sqlite.sessions import SqliteSessions
-from bothends.verification.later_events import Overtaking
-from bothends.verification.manifest_writer import Lister
+from bothends.verification.later_events import LaterEvents
+from bothends.verification.manifest_writer import ManifestWriter
 from bothends.worker.dispatcher import Dispatcher
 from bothends.worker.in_flight import InFlight
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
@@ -92,8 +92,8 @@ OF_HISTORIES = [
     Mutant("a key that was free stays free", Blocked, "forget", lambda plain: lambda self: None),
     Mutant(
         "a copy does not name the events in flight",
-        Overtaking,
-        "completed",
+        LaterEvents,
+        "complete_headers",
         lambda plain: lambda self, rows, in_flight, keeping: plain(self, rows, [], keeping),
     ),
 ]
@@ -151,8 +151,8 @@ OF_RESENDS = [
     ),
     Mutant(
         "a copy does not name the events that were published meanwhile",
-        Overtaking,
-        "_read",
+        LaterEvents,
+        "_read_later_ids",
         altered("where id > :after", "where 0 and id > :after"),
     ),
     Mutant(
@@ -161,7 +161,7 @@ OF_RESENDS = [
         "later",
         lambda plain: lambda self, event, place: islice(plain(self, event, place), 1),
     ),
-    Mutant("a manifest is not added to the outbox", Lister, "_add", lambda plain: lambda self, topic: None),
+    Mutant("a manifest is not added to the outbox", ManifestWriter, "_add_to_outbox", lambda plain: lambda self, topic: None),
 ]
 
 OF_LOANS = [

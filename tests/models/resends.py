@@ -19,8 +19,8 @@ from bothends.relay.records import ID
 from bothends.repairs.errors import Refused
 from bothends.stores import kept_events
 from bothends.stores.steps import run
-from bothends.verification.resend import Sending, resend
-from bothends.verification.resend_selection import Choice, choose
+from bothends.verification.resend import ResendOptions, resend
+from bothends.verification.resend_selection import ResendCriteria, select_events
 from tests.models.brokers import number_of
 from tests.models.relays import ACT, TOPICS, Relays, precedes
 from tests.models.several import KEYS, After, afters
@@ -28,7 +28,7 @@ from tests.models.simulation import Process
 
 RESENDS_MAX = 3
 choices = st.builds(
-    Choice,
+    ResendCriteria,
     st.just("model"),
     st.sampled_from([None, *TOPICS]),
     keys=st.sampled_from([frozenset(), *(frozenset([key.encode()]) for key in KEYS)]),
@@ -51,9 +51,9 @@ class Resends(Relays):
 
     @precondition(lambda self: self.resends < RESENDS_MAX and self.first and self.nobody_writes and not self.producers)
     @rule(choice=choices, between=afters, after=afters, first=st.sampled_from([False, False, True]))
-    def resend(self, choice: Choice, between: After, after: After, first: bool) -> None:
+    def resend(self, choice: ResendCriteria, between: After, after: After, first: bool) -> None:
         """Relays go on while the operator reads the question."""
-        chosen = choose(self.ground.store, partial(run, executor=self.ground.own), choice)
+        chosen = select_events(self.ground.store, partial(run, executor=self.ground.own), choice)
         self._stack.callback(chosen.close)
         self.after(between)
         for process in self.alive if first else ():
@@ -61,7 +61,7 @@ class Resends(Relays):
         if self.nobody_writes:
             self.resends += 1
             try:
-                resend(self.ground.store, self.ground.own, chosen, Sending(None, 1_000_000, first), ACT)
+                resend(self.ground.store, self.ground.own, chosen, ResendOptions(None, 1_000_000, first), ACT)
             except Refused:
                 assert first, "only a relay's registration may be in the way"
         self.after(after)

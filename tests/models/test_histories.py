@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bothends.verification.resend_selection import Choice
+from bothends.verification.resend_selection import ResendCriteria
 from tests.explorer.mutants import MUTANTS
 from tests.models.brokers import Mood
 from tests.models.mutants import OF_HISTORIES
@@ -155,7 +155,7 @@ def copy_follows_an_event_in_flight() -> None:
         model.begin(seed=0, then="hold", batch=16, relays=1, events=[(KEYS[0], 0)])
         model.after(After([], 0.0, 30, 8))
         model.broker.mood = Mood.DEAF
-        model.resend(Choice("model"), After([(KEYS[0], 0)], 0.0, 20, 8), After([], 0.0, 20, 8), first=False)
+        model.resend(ResendCriteria("model"), After([(KEYS[0], 0)], 0.0, 20, 8), After([], 0.0, 20, 8), first=False)
         [publisher] = model.broker.publishers
         publisher.arrive(2)
         assert sum(map(len, model.log.all("model.a"))) == 3

@@ -9,7 +9,7 @@ from bothends.codecs.manifests import Manifest
 from bothends.stores import kept_events, received_manifests
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
-from bothends.verification.inbox_comparison import Comparison
+from bothends.verification.inbox_comparison import InboxComparison
 
 MANIFESTS, EVENTS = 10, 1_000
 
@@ -19,8 +19,8 @@ class Backlog:
 
     def __init__(self, ends, connection, monkeypatch, type_, *, has_positions=True):
         self._connection, admin = connection, ends.stores[1].admin
-        self.catching_up = Mock(has_positions=has_positions, **{"passed.return_value": 0, "began_late.return_value": False})
-        self._comparison = Comparison(ends.app.stock.consumers["count"], 1, ends.name, ends.stores[1], self.catching_up)
+        self.progress = Mock(has_positions=has_positions, **{"caught_up_to.return_value": 0, "began_late.return_value": False})
+        self._comparison = InboxComparison(ends.app.stock.consumers["count"], 1, ends.name, ends.stores[1], self.progress)
         now_s = run(kept_events.now_s(admin), connection) + 1
         received = [
             (
@@ -30,14 +30,14 @@ class Backlog:
             for number in range(1, MANIFESTS + 1)
         ]
         in_transaction(connection, lambda: received_manifests.receive(admin, 1, received, young_s=60))
-        self._compare = Mock(wraps=self._comparison._compare)
-        monkeypatch.setattr(self._comparison, "_compare", self._compare)
+        self._compare = Mock(wraps=self._comparison._compare_manifest)
+        monkeypatch.setattr(self._comparison, "_compare_manifest", self._compare)
 
     def rounds(self, count):
         """Returns how many events were looked at."""
         self._compare.reset_mock()
         for _ in range(count):
-            self._comparison.round(self._connection, 0.0)
+            self._comparison.compare_round(self._connection, 0.0)
         return self._compare.call_count * EVENTS
 
 
@@ -54,20 +54,20 @@ def test_events_that_do_not_come_are_seldom_looked_for(ends, backlog, why):
     found = backlog("order.noted" if "ignored" in why else "order.placed")
     ends.sql("update {s}.consumers set paused = :paused", paused="paused" in why)
     ends.sql("update {s}.manifests set missing = :missing", missing=why == "missing")
-    found.catching_up.passed.return_value = MANIFESTS * ("paused" in why)
+    found.progress.caught_up_to.return_value = MANIFESTS * ("paused" in why)
     assert 0 < found.rounds(68) <= 68 * 300
 
 
 def test_on_queues_they_are_looked_for_in_every_fifth_round(backlog):
     found = backlog(has_positions=False)
     assert [bool(found.rounds(1)) for _ in range(11)] == [True, *[False] * 4, True, *[False] * 4, True]
-    assert found.catching_up.passed.call_count == 10
+    assert found.progress.caught_up_to.call_count == 10
 
 
 def test_a_loss_is_told_in_the_round_in_which_it_is_certain(ends, backlog):
     found = backlog()
     found.rounds(2)
-    found.catching_up.passed.return_value = MANIFESTS
+    found.progress.caught_up_to.return_value = MANIFESTS
     found.rounds(1)
     assert ends.sql("select cast(sum(count) as int) from {s}.manifests where missing") == [(MANIFESTS * EVENTS,)]
 

@@ -12,7 +12,7 @@ from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, note, progress, say, table
 from bothends.core.display import amount
 from bothends.verification import resend_request
-from bothends.verification.resend import RATE, Sending, resend
+from bothends.verification.resend import RATE, ResendOptions, resend
 
 __all__ = ["app"]
 
@@ -62,22 +62,22 @@ def resend_(
 ) -> None:
     """Publish kept events again, with their ids. A consumer handles those that it has never had; one that it may have had, or
     whose key has gone on, becomes a dead letter. Needs Service(outbox_keep=...). Exit 1 if an id or manifest is not kept."""
-    sending = Sending(resend_request.addressees(to or [], everyone=everyone), rate, first)
-    wanted = resend_request.Wanted(service, source, topic, since, until, keys or [], ids or [], manifests)
+    options = ResendOptions(resend_request.addressees(to or [], everyone=everyone), rate, first)
+    request = resend_request.ResendRequest(service, source, topic, since, until, keys or [], ids or [], manifests)
     with console(app_) as found, ExitStack() as stack:
         with progress("searching the kept events", None) as searched:
             parts = [
-                (database, stack.enter_context(closing(chosen)))
-                for database, chosen in resend_request.find(found, wanted, searched)
+                (database, stack.enter_context(closing(selection)))
+                for database, selection in resend_request.find(found, request, searched)
             ]
-        report = resend_request.report(found, [chosen for _, chosen in parts], sending)
+        report = resend_request.report(found, [selection for _, selection in parts], options)
         if not json:
             _show(report)
         if not dry_run:
-            ask(f"Send {amount(report['events'], 'event')} again, for {', '.join(sending.to or ['all consumers'])}?", yes)
+            ask(f"Send {amount(report['events'], 'event')} again, for {', '.join(options.to or ['all consumers'])}?", yes)
             with progress("resending", report["events"]) as sent:
-                for database, chosen in parts:
-                    resend(database.store, database.connection, chosen, sending, actor(by, reason), sent)
+                for database, selection in parts:
+                    resend(database.store, database.connection, selection, options, actor(by, reason), sent)
     if json:
         as_json(report | {"dry_run": dry_run})
     else:

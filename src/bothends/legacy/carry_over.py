@@ -85,17 +85,17 @@ class CarryOver:
         """Does what is left to do, and yields between its parts. Raises PositionLost if unread records may be gone."""
         if self.note is None or self.note.done:
             return
-        note = self._change(self._start)
+        note = self._change_note(self._confirm_naming)
         self._consumer = as_carried(self._consumer, note)
         if note.topic_ids is None:
-            note = self._see_topics(note)
+            note = self._record_topic_ids(note)
         if note.topic_ids is None:
             return
-        for topic in self._retry_topics(note):
-            yield from self._take_over(topic, note)
-        self._change(self._setting(lambda note: replace(note, done=True)))
+        for topic in self._list_retry_topics(note):
+            yield from self._take_over_topic(topic, note)
+        self._change_note(self._as_steps(lambda note: replace(note, done=True)))
 
-    def _change(self, change: Callable[[Carried], Steps[Carried]]) -> Carried:
+    def _change_note(self, change: Callable[[Carried], Steps[Carried]]) -> Carried:
         """Runs ``change`` in a transaction, unless another worker has finished. Stores and returns the note that it returns."""
 
         def steps() -> Steps[Carried]:
@@ -112,7 +112,7 @@ class CarryOver:
         return self.note
 
     @staticmethod
-    def _setting(change: Callable[[Carried], Carried]) -> Callable[[Carried], Steps[Carried]]:
+    def _as_steps(change: Callable[[Carried], Carried]) -> Callable[[Carried], Steps[Carried]]:
         def steps(note: Carried) -> Steps[Carried]:
             yield from ()
             return change(note)
@@ -121,7 +121,7 @@ class CarryOver:
 
     # How messages are named
 
-    def _start(self, note: Carried) -> Steps[Carried]:
+    def _confirm_naming(self, note: Carried) -> Steps[Carried]:
         if note.started:
             return note
         yield from shorten_keys(self._admin, self._row.id)
@@ -135,67 +135,67 @@ class CarryOver:
         source = yield from latest_source(self._admin, self._row.id)
         return source is None or source in (format.source, *(f"topic:{topic}" for topic in note.topics))
 
-    def _see_topics(self, note: Carried) -> Carried:
+    def _record_topic_ids(self, note: Carried) -> Carried:
         """Notes the ids of the topics. A worker that was given the wrong broker must not settle them."""
         broker = self._broker.cluster_id()
         if broker in note.elsewhere:
             return note
         if not (ids := self._broker.topic_ids(note.topics)):
-            return self._change(
-                self._setting(lambda note: replace(note, elsewhere=(*note.elsewhere, broker)[-_ELSEWHERE_MAX:]))
+            return self._change_note(
+                self._as_steps(lambda note: replace(note, elsewhere=(*note.elsewhere, broker)[-_ELSEWHERE_MAX:]))
             )
         lags = self._broker.lag(note.group, [topic for topic in self._consumer.topics if topic in ids])
         if self._row.handled and lags and all(lag.position < 0 for lag in lags):
             raise PositionLost(lags[0].topic, lags[0].partition, position=-1, low=lags[0].low, high=lags[0].high)
-        return self._change(self._setting(lambda note: replace(note, topic_ids=ids) if note.topic_ids is None else note))
+        return self._change_note(self._as_steps(lambda note: replace(note, topic_ids=ids) if note.topic_ids is None else note))
 
     # Retry topics
 
-    def _retry_topics(self, note: Carried) -> list[str]:
+    def _list_retry_topics(self, note: Carried) -> list[str]:
         """Leaves out a topic that the consumer declares: it reads that one anyway."""
         return [topic for topic in note.retry_topics() if topic not in self._consumer.topics]
 
-    def _take_over(self, topic: str, note: Carried) -> Iterator[None]:
+    def _take_over_topic(self, topic: str, note: Carried) -> Iterator[None]:
         if not self._broker.topic_ids([topic]):
             _log.warning("retry_topic_missing", consumer=self._group, topic=topic, effect="retries that waited there are lost")
-            self._change(partial(self._missing, topic))
+            self._change_note(partial(self._audit_lost_topic, topic))
             return
         lags = self._broker.lag(note.group, [topic])
-        begins = [_begin(lag, note) for lag in lags]
+        begins = [_find_first_unread(lag, note) for lag in lags]
         if self._consumer.format is not None and self._consumer.inbox:
             for lag in lags:  # all of them first: a later copy of an unread record may have been handled
                 for page in pages(self._broker, topic, lag.partition, lag.low, lag.high):
-                    self._change(partial(self._name_handled, [self._read(record) for record in page]))
+                    self._change_note(partial(self._record_first_names, [self._decode_retry(record) for record in page]))
                     yield
         for lag, begin in zip(lags, begins, strict=True):
             for page in pages(self._broker, topic, lag.partition, begin, lag.high):
-                self._change(partial(self._park, [self._read(record) for record in page]))
+                self._change_note(partial(self._park_page, [self._decode_retry(record) for record in page]))
                 yield
         _log.info("retry_topic_taken_over", consumer=self._group, topic=topic, effect="this consumer does not need it any more")
 
-    def _missing(self, topic: str, note: Carried) -> Steps[Carried]:
+    def _audit_lost_topic(self, topic: str, note: Carried) -> Steps[Carried]:
         actor = Actor("worker", "the topic was deleted before its retries were taken over")
         yield from audit(self._admin, actor, "lost a retry topic", self._group, {"topic": topic})
         return note
 
-    def _read(self, record: Record) -> tuple[Delivery, Delivery]:
+    def _decode_retry(self, record: Record) -> tuple[Delivery, Delivery]:
         """Decodes a record of a retry topic as it lies there, and as it failed first. A ``format`` may name them differently,
         since ids and sources can depend on the topic."""
         record = replace(record, log="")
-        return read_envelope(self._consumer, record), read_envelope(self._consumer, _first(record))
+        return read_envelope(self._consumer, record), read_envelope(self._consumer, _restore_original(record))
 
-    def _name_handled(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
+    def _record_first_names(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
         """Records the first names of messages that the inbox knows by a copy's name, so that no other copy runs."""
         known = yield from self._inbox.known(self._row.id, [copy.name for copy, _ in page])
-        yield from self._admit([first for copy, first in page if copy.name in known])
+        yield from self._admit_messages([first for copy, first in page if copy.name in known])
         return note
 
-    def _admit(self, deliveries: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
+    def _admit_messages(self, deliveries: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
         entries = {one.name: Entry(*one.name, one.hash) for one in reversed(deliveries) if one.decoded is DecodeResult.RUN}
         admitted = yield from self._inbox.admit(self._row.id, list(entries.values()), lock_timeout_ms=None, lease_s=_SILENT_S)
         return set(admitted.fresh)
 
-    def _park(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
+    def _park_page(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
         topic, partition, last = page[-1][0].record.origin
         begin = note.positions.get(place := f"{topic}:{partition}", 0)
         page = [
@@ -204,17 +204,17 @@ class CarryOver:
             if copy.record.origin.offset >= begin and first.decoded is not DecodeResult.IGNORE
         ]
         if self._consumer.inbox:
-            page = yield from self._unknown(page)
+            page = yield from self._admit_unknown(page)
         # A run of the copy may have called another system. Those calls are found under the copy's name.
         called = yield from with_effects(self._admin, self._row.id, [copy.name for copy, _ in page])
         page = [(copy, copy if copy.name in called and copy.name != first.name else first) for copy, first in page]
         if self._consumer.inbox:
-            yield from self._admit([one for _, one in page])
+            yield from self._admit_messages([one for _, one in page])
         now_s = (yield from self._inbox.consumed(self._row.id, 0)).now_s
-        messages = [_parked(one, copy.record) for copy, one in page]
+        messages = [_make_parked_message(one, copy.record) for copy, one in page]
         delays = dict[OrderingKey, float]()
         for message, (copy, _) in zip(messages, page, strict=True):
-            delay_s = min(_number(copy.record, _NOT_BEFORE) - now_s, DELAY_MAX_S)
+            delay_s = min(_read_number(copy.record, _NOT_BEFORE) - now_s, DELAY_MAX_S)
             delays[message.queue] = max(delay_s, delays.get(message.queue, 0.0))
         yield from self._inbox.blocked(self._row.id, sorted(delays))  # so that none is freed meanwhile
         yield from self._inbox.park(
@@ -222,9 +222,9 @@ class CarryOver:
         )
         return replace(note, positions=note.positions | {place: max(begin, last + 1)})
 
-    def _unknown(self, page: Sequence[tuple[Delivery, Delivery]]) -> Steps[list[tuple[Delivery, Delivery]]]:
+    def _admit_unknown(self, page: Sequence[tuple[Delivery, Delivery]]) -> Steps[list[tuple[Delivery, Delivery]]]:
         """Admits the messages and returns those that the inbox did not have. One that it has with another content is dead."""
-        fresh = yield from self._admit([first for _, first in page])
+        fresh = yield from self._admit_messages([first for _, first in page])
         known = yield from self._inbox.known(self._row.id, [first.name for _, first in page])
         unknown = []
         for copy, first in page:
@@ -246,7 +246,7 @@ class CarryOver:
         return unknown
 
 
-def _begin(lag: Lag, note: Carried) -> int:
+def _find_first_unread(lag: Lag, note: Carried) -> int:
     """Returns the first offset of a partition that is neither read nor taken over."""
     begin = max(lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))
     if begin >= 0 and not lag.low <= begin <= lag.high:
@@ -256,7 +256,7 @@ def _begin(lag: Lag, note: Carried) -> int:
     return max(begin, lag.low)
 
 
-def _first(copy: Record) -> Record:
+def _restore_original(copy: Record) -> Record:
     """Returns the record of which ``copy`` is a retry, or ``copy`` if it does not say so."""
     topic = copy.origin.topic.removesuffix(RETRY)
     found = _POSITION.fullmatch(dict(copy.headers).get(_ORIGIN, b""))
@@ -266,16 +266,16 @@ def _first(copy: Record) -> Record:
     return Record(RecordPosition(topic, int(found[2]), int(found[3])), copy.key, copy.value, headers, int(found[4]))
 
 
-def _number(record: Record, header: str) -> float:
+def _read_number(record: Record, header: str) -> float:
     value = dict(record.headers).get(header, b"")
     return float(value) if _NUMBER.fullmatch(value) else 0.0
 
 
-def _parked(delivery: Delivery, copy: Record) -> StoredMessage:
+def _make_parked_message(delivery: Delivery, copy: Record) -> StoredMessage:
     """Returns the message with the attempts and the error of its ``copy``. One that cannot be decoded waits alone, and its
     retry makes it a dead letter."""
     error = plain(delivery.hide(dict(copy.headers).get(_ERROR, b"").decode(errors="replace"))[:ERROR_MAX])[:ERROR_MAX]
     stored = delivery.to_stored(reason="handler_error", error=error, fingerprint="")
     if delivery.message is None:
         stored = stored._replace(queue=stored.queue._replace(key="/".join(map(str, delivery.record.origin)).encode()))
-    return stored._replace(attempts=int(min(_number(copy, _ATTEMPTS), _ATTEMPTS_MAX)))
+    return stored._replace(attempts=int(min(_read_number(copy, _ATTEMPTS), _ATTEMPTS_MAX)))

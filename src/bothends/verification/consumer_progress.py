@@ -1,4 +1,4 @@
-"""Tells when a consumer has had all that the broker will give it of the events in its manifests.
+"""Tracks a consumer's progress. It has *caught up* with a manifest when the broker will give it no more of its events.
 
 Manifests are known by the ids of their rows, which grow as they arrive. A manifest is sent after its events were confirmed.
 """
@@ -13,20 +13,20 @@ from typing import NamedTuple, Protocol
 from bothends.brokers.contract import Broker, Lag, Partition, Queues
 from bothends.repairs.topic_records import has_unread
 
-__all__ = ["ByPositions", "ByQuiet", "CatchingUp"]
+__all__ = ["LogProgress", "QueueProgress", "ConsumerProgress"]
 
 _MARKS_MAX = 1_000
 
 
-class CatchingUp(Protocol):
+class ConsumerProgress(Protocol):
     has_positions: bool
 
-    def passed(self, newest: int, now: float) -> int:
+    def caught_up_to(self, newest: int, now: float) -> int:
         """Returns the id up to which absent events of manifests will not come any more. ``newest`` is the id of the newest
         manifest that has arrived, ``now`` is in monotonic seconds. Raises PublishError."""
         ...
 
-    def arrived(self, manifest: int, *, whole: bool) -> None:
+    def note_arrival(self, manifest: int, *, whole: bool) -> None:
         """Notes that events of this manifest have just come, with ``whole`` its last ones."""
         ...
 
@@ -35,13 +35,13 @@ class CatchingUp(Protocol):
         ...
 
 
-class _Ends(NamedTuple):
+class _TopicEnds(NamedTuple):
     newest: int
     topic_ids: dict[str, str]
     ends: dict[Partition, int]
 
 
-class ByPositions:
+class LogProgress:
     """For a log: notes the ends of the topics, and waits until the stored positions have reached them. The answer comes
     ``delay_s`` later, when workers have reported which types they have ignored."""
 
@@ -52,28 +52,28 @@ class ByPositions:
         self._group = group
         self._topics = topics
         self._delay_s = delay_s
-        self._wanted: _Ends | None = None
+        self._awaited: _TopicEnds | None = None
         self._reached: deque[tuple[float, int]] = deque(maxlen=_MARKS_MAX)
-        self._passed = 0
+        self._caught_up_to = 0
         self._trimmed: set[str] = set()
 
-    def passed(self, newest: int, now: float) -> int:
+    def caught_up_to(self, newest: int, now: float) -> int:
         topic_ids = self._broker.topic_ids(self._topics)
         lags = self._broker.lag(self._group, list(topic_ids)) if topic_ids else []
         self._trimmed = {lag.topic for lag in lags if lag.low}
-        if self._wanted is None or self._wanted.topic_ids != topic_ids:
-            self._wanted = _Ends(newest, topic_ids, {Partition(lag.topic, lag.partition): lag.high for lag in lags})
+        if self._awaited is None or self._awaited.topic_ids != topic_ids:
+            self._awaited = _TopicEnds(newest, topic_ids, {Partition(lag.topic, lag.partition): lag.high for lag in lags})
         by_partition = {Partition(lag.topic, lag.partition): lag for lag in lags}
-        if not all(self._has_all_ends(topic, self._wanted) for topic in self._topics):
-            self._wanted = None
-        elif all(one in by_partition and self._has_read(by_partition[one], end) for one, end in self._wanted.ends.items()):
-            self._reached.append((now, self._wanted.newest))
-            self._wanted = None
+        if not all(self._has_all_ends(topic, self._awaited) for topic in self._topics):
+            self._awaited = None
+        elif all(one in by_partition and self._has_read(by_partition[one], end) for one, end in self._awaited.ends.items()):
+            self._reached.append((now, self._awaited.newest))
+            self._awaited = None
         while self._reached and now - self._reached[0][0] >= self._delay_s:
-            self._passed = self._reached.popleft()[1]
-        return self._passed
+            self._caught_up_to = self._reached.popleft()[1]
+        return self._caught_up_to
 
-    def _has_all_ends(self, topic: str, noted: _Ends) -> bool:
+    def _has_all_ends(self, topic: str, noted: _TopicEnds) -> bool:
         """A broker leaves out denied topics, and partitions without a leader. Of a deleted topic nothing more can come."""
         state = self._broker.topic(topic)
         return state.state == "missing" or sum(one.topic == topic for one in noted.ends) >= max(1, state.partitions)
@@ -81,14 +81,14 @@ class ByPositions:
     def _has_read(self, lag: Lag, end: int) -> bool:
         return not has_unread(self._broker, lag, end)
 
-    def arrived(self, manifest: int, *, whole: bool) -> None:
-        """Positions say all."""
+    def note_arrival(self, manifest: int, *, whole: bool) -> None:
+        """Does nothing: the positions show the progress."""
 
     def began_late(self, topic: str) -> bool:
         return topic in self._trimmed
 
 
-class ByQuiet:
+class QueueProgress:
     """For queues, which have no ends: waits until none of a manifest's events, and none of an earlier one's, has come in
     ``patience_s`` seconds in which the consumer kept up. Messages of a dead worker come back within that time.
 
@@ -112,32 +112,32 @@ class ByQuiet:
         self._patience_s = patience_s
         self._quiet_s = 0.0
         self._asked_at = -patience_s
-        self._level_at = -math.inf
+        self._complete_at = -math.inf
         self._newest = 0
         self._marks: deque[tuple[int, float]] = deque()
         """The newest manifest at some moments, each with the value of ``_quiet_s`` from which its patience counts."""
-        self._passed = 0
+        self._caught_up_to = 0
 
-    def passed(self, newest: int, now: float) -> int:
+    def caught_up_to(self, newest: int, now: float) -> int:
         self._newest = newest
-        if self._keeps_up(now - self._level_at < self._patience_s / 5) and now - self._asked_at < self._patience_s / 4:
+        if self._keeps_up(now - self._complete_at < self._patience_s / 5) and now - self._asked_at < self._patience_s / 4:
             self._quiet_s += now - self._asked_at
         self._asked_at = now
-        if len(self._marks) < _MARKS_MAX and newest > (self._marks[-1][0] if self._marks else self._passed):
+        if len(self._marks) < _MARKS_MAX and newest > (self._marks[-1][0] if self._marks else self._caught_up_to):
             self._marks.append((newest, self._quiet_s))
         if self._marks and self._quiet_s - self._marks[0][1] >= self._patience_s and self._has_no_backlog():
             while self._marks and self._quiet_s - self._marks[0][1] >= self._patience_s:
-                self._passed = self._marks.popleft()[0]
-        return self._passed
+                self._caught_up_to = self._marks.popleft()[0]
+        return self._caught_up_to
 
     def _has_no_backlog(self) -> bool:
         """Also proves that the broker answers, since an outage makes a worker idle too."""
         states = [self._queues.state(self._group, topic) for topic in self._topics]
         return not any(state is not None and (state.oldest_s or 0.0) >= self._patience_s for state in states)
 
-    def arrived(self, manifest: int, *, whole: bool) -> None:
+    def note_arrival(self, manifest: int, *, whole: bool) -> None:
         if whole and manifest >= self._newest:
-            self._level_at = self._asked_at
+            self._complete_at = self._asked_at
         self._marks = deque((newest, self._quiet_s if newest >= manifest else since) for newest, since in self._marks)
 
     def began_late(self, topic: str) -> bool:

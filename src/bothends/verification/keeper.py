@@ -24,7 +24,8 @@ _PAGE_BYTES = 4 * 1024 * 1024
 _PAGES_MAX = 100
 OFF_S = 60.0
 """Seconds after the last relay with ``outbox_keep`` until one without it turns keeping off."""
-_pack, _json = msgspec.msgpack.Encoder().encode, msgspec.json.Encoder().encode
+_pack = msgspec.msgpack.Encoder().encode
+_json = msgspec.json.Encoder().encode
 
 
 class Keeper:
@@ -36,10 +37,10 @@ class Keeper:
         self._admin = admin
         self._held = held
         self._begin = begin
-        self._storing: Callable[[], None] | None = None
+        self._pending_insert: Callable[[], None] | None = None
         self._failure: Exception | None = None
         self.keeps: Mapping[str, Keep] = {}
-        self.on: frozenset[str] = frozenset()
+        self.kept_sources: frozenset[str] = frozenset()
         """The sources whose events are kept now."""
         self._rows: dict[tuple[str, str], list[Row]] = {}
         self._count = self._size = 0
@@ -51,21 +52,22 @@ class Keeper:
         if any(seconds is not None or source in keeps for source, seconds in own.items()):
             now_s = yield from kept_events.now_s(self._admin)
             for source, seconds in own.items():
-                if (changed := _changed(keeps.get(source), seconds, now_s, starts=starts)) is not None:
+                if (changed := _revise_keep(keeps.get(source), seconds, now_s, starts=starts)) is not None:
                     yield from kept_events.set_keep(self._admin, source, changed)
                     keeps[source] = changed
-        self.keeps, self.on = keeps, frozenset(source for source, one in keeps.items() if one.on)
+        self.keeps = keeps
+        self.kept_sources = frozenset(source for source, one in keeps.items() if one.on)
 
     def add(self, confirmed: Sequence[Row]) -> None:
         """Takes rows in the order of their publication. Those without a type are copies, of dead letters or of kept events."""
-        if not self.on or not confirmed:
+        if not self.kept_sources or not confirmed:
             return
-        places = {(row[SOURCE], row[TOPIC]) for row in confirmed}
+        topics = {(row[SOURCE], row[TOPIC]) for row in confirmed}
         rows = [row for row in confirmed if row[TYPE] and row[TYPE] != manifests.TYPE]
-        if len(places) == 1 and rows and rows[0][SOURCE] in self.on:
-            self._rows.setdefault(places.pop(), []).extend(rows)
+        if len(topics) == 1 and rows and rows[0][SOURCE] in self.kept_sources:
+            self._rows.setdefault(topics.pop(), []).extend(rows)
         else:
-            rows = [row for row in rows if row[SOURCE] in self.on]
+            rows = [row for row in rows if row[SOURCE] in self.kept_sources]
             for row in rows:
                 self._rows.setdefault((row[SOURCE], row[TOPIC]), []).append(row)
         self._count += len(rows)
@@ -76,44 +78,45 @@ class Keeper:
     def flush(self) -> None:
         """Returns when all that was gathered is stored. Raises FencedOff."""
         self.send()
-        self._wait()
+        self._wait_for_insert()
 
     def send(self) -> None:
         """Begins to store what was gathered. The database does that while the relay publishes the next page."""
         if not self._rows:
             return
-        gathered, self._rows, self._count, self._size = self._rows, {}, 0, 0
+        gathered, self._rows = self._rows, {}
+        self._count = self._size = 0
         pages: list[NewPage] = []
         for (source, topic), rows in gathered.items():
-            for page in _pages(source, topic, rows):
+            for page in _pack_pages(source, topic, rows):
                 if len(pages) == _PAGES_MAX or sum([len(one.events) for one in pages]) >= _PAGE_BYTES:
-                    self._send(pages)
+                    self._send_pages(pages)
                     pages = []
                 pages.append(page)
-        self._send(pages)
+        self._send_pages(pages)
 
     def store(self, pages: Sequence[NewPage]) -> None:
-        self._send(pages)
-        self._wait()
+        self._send_pages(pages)
+        self._wait_for_insert()
 
-    def _send(self, pages: Sequence[NewPage]) -> None:
-        self._wait()
-        self._storing = self._begin(kept_events.keep(self._admin, self._held, self._me, pages))
+    def _send_pages(self, pages: Sequence[NewPage]) -> None:
+        self._wait_for_insert()
+        self._pending_insert = self._begin(kept_events.keep(self._admin, self._held, self._me, pages))
 
-    def _wait(self) -> None:
+    def _wait_for_insert(self) -> None:
         """After a failed insert every call raises: its rows are gone from here, whichever caller has met the error first."""
         if self._failure is not None:
             raise self._failure
-        storing, self._storing = self._storing, None
-        if storing is not None:
+        insert, self._pending_insert = self._pending_insert, None
+        if insert is not None:
             try:
-                storing()
+                insert()
             except Exception as error:
                 self._failure = error
                 raise
 
 
-def _changed(stored: Keep | None, seconds: float | None, now_s: float, *, starts: bool) -> Keep | None:
+def _revise_keep(stored: Keep | None, seconds: float | None, now_s: float, *, starts: bool) -> Keep | None:
     """Returns what must be stored instead of ``stored``, or None."""
     if stored is None:
         return None if seconds is None else Keep(seconds, True, 0.0, now_s)
@@ -129,7 +132,7 @@ def _changed(stored: Keep | None, seconds: float | None, now_s: float, *, starts
     return None
 
 
-def _pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:
+def _pack_pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:
     """Packs rows into pages that each fit into a manifest."""
     for begin in range(0, len(rows), manifests.IDS_MAX):
         some = rows[begin : begin + manifests.IDS_MAX]
@@ -138,7 +141,7 @@ def _pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:
             by_type[row[TYPE]].append(row[ID].decode(errors="replace"))
         page = NewPage(source, topic, len(some), _json(by_type), _pack(some))
         if len(some) > 1 and (len(page.ids) > manifests.BYTES_MAX or len(page.events) > _PAGE_BYTES):
-            yield from _pages(source, topic, some[: len(some) // 2])
-            yield from _pages(source, topic, some[len(some) // 2 :])
+            yield from _pack_pages(source, topic, some[: len(some) // 2])
+            yield from _pack_pages(source, topic, some[len(some) // 2 :])
         else:
             yield page

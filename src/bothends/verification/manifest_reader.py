@@ -19,8 +19,8 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.stores.troubles import Trouble
 from bothends.telemetry import logs, outages
-from bothends.verification.consumer_progress import ByPositions, ByQuiet, CatchingUp
-from bothends.verification.inbox_comparison import Comparison
+from bothends.verification.consumer_progress import ConsumerProgress, LogProgress, QueueProgress
+from bothends.verification.inbox_comparison import InboxComparison
 from bothends.worker.worker import Worker
 
 __all__ = ["PENDING_MAX", "ManifestReader"]
@@ -45,9 +45,11 @@ class ManifestReader:
         self._store = worker.store
         self.name = worker.group
         self.creates = create
-        self.wanted = {manifests.topic_for(topic): topic for topic in self._consumer.topics if manifests.has_manifests(topic)}
+        self.listed_by = {
+            manifests.topic_for(topic): topic for topic in self._consumer.topics if manifests.has_manifests(topic)
+        }
         """The consumer's topics, by those of their manifests."""
-        self.number = 0
+        self.consumer_id = 0
         self.group = ""
         self.look_at = self.wait_s = 0.0
         self.has_looked = False
@@ -63,20 +65,20 @@ class ManifestReader:
         """Neither stored nor acknowledged."""
         self._subscription: Subscription | None = None
         self._assigned: set[Partition] = set()
-        self._comparison: Comparison  # set in ``begin``
+        self._comparison: InboxComparison  # set in ``begin``
         self._connection: Connection  # set in ``compare``
         self._young_since = self._round_at = 0.0
-        self._idle_turns = 0
-        self._told_at = -outages.AGAIN_S
+        self._idle_count = 0
+        self._warned_at = -outages.AGAIN_S
 
-    def look_in(self, wait_s: float, now: float | None = None) -> None:
+    def schedule_look(self, wait_s: float, now: float | None = None) -> None:
         self.wait_s = wait_s
         self.look_at = (now or time.monotonic()) + wait_s
 
     def is_registered(self) -> bool:
         """Returns whether the worker has joined its group, and learns from its start."""
         if not self.group and (registration := self._worker.reads_as) is not None:
-            self.number = registration.row.id
+            self.consumer_id = registration.row.id
             self.group = registration.row.group
             self.has_open = registration.has_open_manifests
         return bool(self.group)
@@ -86,7 +88,7 @@ class ManifestReader:
         return bool(self._assigned)
 
     def listed_topics(self) -> list[str]:
-        return [self.wanted[topic] for topic in self.topics]
+        return [self.listed_by[topic] for topic in self.topics]
 
     def begin(self, broker: Broker, topics: list[str], *, young_s: float, reported_s: float, quiet_s: float) -> None:
         """Subscribes to these topics in place of the last ones. Without any, it serves until no manifest is open."""
@@ -94,25 +96,25 @@ class ManifestReader:
         self.serves = self.has_open = True
         self._young_since = time.monotonic() - young_s
         self._round_at = 0.0
-        listed = list(self.wanted.values())
-        catching_up: CatchingUp
+        listed = list(self.listed_by.values())
+        progress: ConsumerProgress
         if (queues := queues_for(broker, listed[0])) is None:
-            catching_up = ByPositions(broker, self.group, listed, reported_s)
+            progress = LogProgress(broker, self.group, listed, reported_s)
         else:
-            catching_up = ByQuiet(queues, self.group, listed, self._keeps_up, quiet_s)
-        self._comparison = Comparison(self._consumer, self.number, self.name, self._store, catching_up)
+            progress = QueueProgress(queues, self.group, listed, self._keeps_up, quiet_s)
+        self._comparison = InboxComparison(self._consumer, self.consumer_id, self.name, self._store, progress)
         if topics:
             self._subscription = broker.subscribe(
-                manifests.group_for(self.group), topics, start=StartAt(), assigned=self._got, revoked=self._lost
+                manifests.group_for(self.group), topics, start=StartAt(), assigned=self._on_assigned, revoked=self._on_revoked
             )
             self.topics = topics
 
-    def _got(self, partitions: Sequence[Partition]) -> None:
+    def _on_assigned(self, partitions: Sequence[Partition]) -> None:
         self._assigned.update(partitions)
         self.has_open = True
         self.is_checked = False
 
-    def _lost(self, partitions: Sequence[Partition], lost: bool) -> None:
+    def _on_revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
         self._assigned.difference_update(partitions)
         self.fetched = [one for one in self.fetched if Partition(*one.origin[:2]) in self._assigned]
 
@@ -130,13 +132,13 @@ class ManifestReader:
         self.fetched = []
         self._assigned = set()
 
-    def failed(self, error: Exception) -> None:
+    def note_failure(self, error: Exception) -> None:
         """Closes it. Warns only once manifests are known to exist: other applications need no right to ask for them."""
         if self.serves and is_refusal(error):
             server = self._worker.broker if isinstance(error, PublishError) else self._store
             outages.lost(server.url, f"{self.name} manifests", error, refused=True)
-        elif self.serves and time.monotonic() - self._told_at >= outages.AGAIN_S:
-            self._told_at = time.monotonic()
+        elif self.serves and time.monotonic() - self._warned_at >= outages.AGAIN_S:
+            self._warned_at = time.monotonic()
             _log.warning(
                 "not_verified",
                 consumer=self.name,
@@ -156,20 +158,20 @@ class ManifestReader:
     def compare(self, connection: Connection, round_s: float) -> None:
         """Makes one round. The last one finds nothing open, which resets the comparison's pace."""
         self._connection, now, admin = connection, time.monotonic(), self._store.admin
-        self.has_open = run(received_manifests.has_open(admin, self.number), connection)
-        self._round_at = now if self._comparison.round(connection, now) else time.monotonic() + round_s
-        self.is_full = self.has_open and run(received_manifests.pending(admin, self.number), connection)[0] >= PENDING_MAX
+        self.has_open = run(received_manifests.has_open(admin, self.consumer_id), connection)
+        self._round_at = now if self._comparison.compare_round(connection, now) else time.monotonic() + round_s
+        self.is_full = self.has_open and run(received_manifests.pending(admin, self.consumer_id), connection)[0] >= PENDING_MAX
         if not self.has_open and not self.topics:
             self.close()
 
-    def _keeps_up(self, level: bool) -> bool:
+    def _keeps_up(self, complete: bool) -> bool:
         """Another worker's slow handler keeps back messages that this one never sees. With bands of priority, new events
         that are there say nothing of older ones."""
-        level = level and not self._consumer.reads_bands
-        before, self._idle_turns = self._idle_turns, self._worker.idle_turns
-        if (before == self._idle_turns and not level) or outages.lasting([self.name, self.group], 0.0):
+        complete = complete and not self._consumer.reads_bands
+        before, self._idle_count = self._idle_count, self._worker.idle_turns
+        if (before == self._idle_count and not complete) or outages.lasting([self.name, self.group], 0.0):
             return False
-        slow = has_slow_run(self._store.admin, self.number, slow_s=_SLOW_S, limit_s=self._consumer.timeout_s + _SLOW_S)
+        slow = has_slow_run(self._store.admin, self.consumer_id, slow_s=_SLOW_S, limit_s=self._consumer.timeout_s + _SLOW_S)
         return not run(slow, self._connection)
 
     # Receiving
@@ -191,7 +193,7 @@ class ManifestReader:
         found = []
         for record in self.fetched:
             try:
-                manifest, pages = self._decode(record)
+                manifest, pages = self._decode_manifest(record)
             except ValueError:
                 return None
             if pages or manifest.again:
@@ -201,7 +203,7 @@ class ManifestReader:
 
     def receive(self, connection: Connection) -> None:
         self.has_open = self.has_open or self.heartbeats() is None
-        self._receive(connection, self.fetched)
+        self._store_records(connection, self.fetched)
         self.acknowledge()
 
     def acknowledge(self) -> None:
@@ -209,41 +211,41 @@ class ManifestReader:
         assert self._subscription is not None
         self._subscription.ack([record.origin for record in records])
 
-    def _receive(self, connection: Connection, records: Sequence[Record]) -> None:
+    def _store_records(self, connection: Connection, records: Sequence[Record]) -> None:
         """Stores the manifests among the records. One whose values the database refuses is skipped like any other record."""
         try:
-            in_transaction(connection, partial(self._store_all, records))
+            in_transaction(connection, partial(self._store_manifests, records))
         except Exception as error:
             if not (sqlstate_of(error) or "").startswith(_UNFIT):
                 raise
             if len(records) == 1:
-                run(self._skip(records[0], f"the database cannot store it ({type(error).__name__})"), connection)
+                run(self._skip_record(records[0], f"the database cannot store it ({type(error).__name__})"), connection)
             else:
                 for record in records:
-                    self._receive(connection, [record])
+                    self._store_records(connection, [record])
 
-    def _decode(self, record: Record) -> tuple[Manifest, list[Page]]:
+    def _decode_manifest(self, record: Record) -> tuple[Manifest, list[Page]]:
         manifest, pages = manifests.decode(record.value)
-        if manifest.topic != self.wanted[record.origin.topic]:
+        if manifest.topic != self.listed_by[record.origin.topic]:
             raise ValueError("it is about another topic")
         return manifest, pages
 
-    def _store_all(self, records: Sequence[Record]) -> Steps[None]:
+    def _store_manifests(self, records: Sequence[Record]) -> Steps[None]:
         received = []
         unreadable = []
         for record in records:
             try:
-                received.append(self._decode(record))
+                received.append(self._decode_manifest(record))
             except ValueError as error:
                 unreadable.append((record, str(error)))
-        yield from self._store.admin.lock(received_manifests.lock_of(self.number))
+        yield from self._store.admin.lock(received_manifests.lock_of(self.consumer_id))
         yield from received_manifests.receive(
-            self._store.admin, self.number, received, young_s=time.monotonic() - self._young_since
+            self._store.admin, self.consumer_id, received, young_s=time.monotonic() - self._young_since
         )
         for record, why in unreadable:
-            yield from self._skip(record, why)
+            yield from self._skip_record(record, why)
 
-    def _skip(self, record: Record, why: str) -> Steps[None]:
+    def _skip_record(self, record: Record, why: str) -> Steps[None]:
         (topic, partition, offset), name = record.origin, self.name
         _log.warning("manifest_unreadable", consumer=name, topic=topic, offset=offset, error=why, effect="it is skipped")
         warning = Trouble(

@@ -12,17 +12,17 @@ from hashlib import sha256
 from bothends.codecs import manifests
 from bothends.relay.pipeline import Pipeline
 from bothends.stores import Store, kept_events
-from bothends.stores.common.leases import IDENTITY
 from bothends.stores.kept_events import Head, KeptTopic, NewPage
+from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Steps
 from bothends.verification.keeper import Keeper
-from bothends.verification.later_events import Overtaking
+from bothends.verification.later_events import LaterEvents
 
-__all__ = ["EVERY_S", "Lister", "epoch_of"]
+__all__ = ["EVERY_S", "ManifestWriter", "epoch_of"]
 
 EVERY_S = 5.0
 _PAGES_MAX, _MANIFESTS_MAX = 2_000, 25
-"""Of one turn, which must leave time to renew the lease."""
+"""Of one call of ``write_due``, which must leave time to renew the lease."""
 _PAGE_BYTES = 24
 """What a page adds to a manifest besides its ids."""
 
@@ -33,23 +33,25 @@ def epoch_of(store: Store) -> Steps[str]:
     return sha256(str(identity).encode()).hexdigest()[:16]
 
 
-class Lister:
-    def __init__(self, store: Store, pipeline: Pipeline, keeper: Keeper, overtaking: Overtaking) -> None:
+class ManifestWriter:
+    """A *manifest* lists the ids that one source has published to one topic. A *heartbeat* is a manifest without any."""
+
+    def __init__(self, store: Store, pipeline: Pipeline, keeper: Keeper, later_events: LaterEvents) -> None:
         self._store = store
         self._admin = store.admin
         self._pipeline = pipeline
         self._keeper = keeper
-        self._overtaking = overtaking
+        self._later_events = later_events
         self._run = pipeline.run
         self._next_at = 0.0
 
-    def turn(self, now: float) -> bool:
-        """Does what is due at ``now``, in monotonic seconds. Returns whether it has added a manifest."""
+    def write_due(self, now: float) -> bool:
+        """Writes what is due at ``now``, in monotonic seconds. Returns whether it has added a manifest."""
         if now < self._next_at:
             return False
         self._next_at = now + EVERY_S
         self._run(self._keeper.declare(self._pipeline.settings.keeps))
-        self._overtaking.tidy()
+        self._later_events.forget_if_unused()
         if not self._keeper.keeps or not self._pipeline.fetcher.lanes & 1:
             return False
         self._keeper.flush()
@@ -58,12 +60,12 @@ class Lister:
         unlisted = self._run(kept_events.unlisted(self._admin, _PAGES_MAX))
         if len(unlisted) < _PAGES_MAX and self._add_heartbeats(known, unlisted, now_s):
             unlisted = self._run(kept_events.unlisted(self._admin, _PAGES_MAX))
-        by_topic, whole = _in_manifests(unlisted)
-        for place, pages in by_topic.items():
-            known[place] = self._number(known.get(place), pages, now_s)
+        by_topic, whole = _group_into_manifests(unlisted)
+        for source_topic, pages in by_topic.items():
+            known[source_topic] = self._number_manifests(known.get(source_topic), pages, now_s)
         due = [topic for topic in known.values() if topic.added < topic.listed]
         for topic in due[:_MANIFESTS_MAX]:
-            self._add(topic)
+            self._add_to_outbox(topic)
         if not whole or len(unlisted) == _PAGES_MAX or len(due) > _MANIFESTS_MAX:
             self._next_at = now
         return bool(due)
@@ -72,15 +74,15 @@ class Lister:
         """Gives each quiet topic an empty page. A time in the future was written before the clock was set back."""
         busy = {(head.source, head.topic) for head in unlisted}
         quiet = [
-            NewPage(*place, 0, b"{}", b"")
-            for place, one in known.items()
-            if place not in busy and not one.ended and not 0 <= now_s - one.listed_at < manifests.HEARTBEAT_S
+            NewPage(*source_topic, 0, b"{}", b"")
+            for source_topic, one in known.items()
+            if source_topic not in busy and not one.ended and not 0 <= now_s - one.listed_at < manifests.HEARTBEAT_S
         ]
         if quiet:
             self._keeper.store(quiet[: 4 * _MANIFESTS_MAX])
         return bool(quiet)
 
-    def _number(self, topic: KeptTopic | None, pages: Sequence[Sequence[Head]], now_s: float) -> KeptTopic:
+    def _number_manifests(self, topic: KeptTopic | None, pages: Sequence[Sequence[Head]], now_s: float) -> KeptTopic:
         head = pages[0][0]
         topic = topic or KeptTopic(head.source, head.topic, uuid.uuid4().hex[:16], head.at, 0, 0, now_s, now_s, ended=False)
         busy_at = now_s if any(page.count for some in pages for page in some) else topic.busy_at
@@ -90,7 +92,7 @@ class Lister:
         self._pipeline.fenced(kept_events.list_pages(self._pipeline.steps.held, self._admin, self._pipeline.me, topic, pages))
         return topic
 
-    def _add(self, topic: KeptTopic) -> None:
+    def _add_to_outbox(self, topic: KeptTopic) -> None:
         last = min(topic.listed, topic.added + _MANIFESTS_MAX)
         epoch = self._run(epoch_of(self._store))
         for row in self._run(kept_events.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
@@ -98,21 +100,21 @@ class Lister:
         self._run(kept_events.note_added(self._admin, topic, last))
 
 
-def _in_manifests(unlisted: Sequence[Head]) -> tuple[dict[tuple[str, str], list[list[Head]]], bool]:
+def _group_into_manifests(unlisted: Sequence[Head]) -> tuple[dict[tuple[str, str], list[list[Head]]], bool]:
     """Returns the pages of each topic's next manifests, and whether these have all of ``unlisted``."""
     found: dict[tuple[str, str], list[list[Head]]] = {}
     room: dict[tuple[str, str], tuple[int, int]] = {}
     begun = 0
     for head in unlisted:
-        place = (head.source, head.topic)
+        source_topic = (head.source, head.topic)
         size = head.ids_size + _PAGE_BYTES
-        ids_left, bytes_left = room.get(place, (-1, -1))
+        ids_left, bytes_left = room.get(source_topic, (-1, -1))
         if head.count > ids_left or size > bytes_left:
             if (begun := begun + 1) > _MANIFESTS_MAX:
                 return found, False
-            found.setdefault(place, []).append([])
+            found.setdefault(source_topic, []).append([])
             ids_left = manifests.IDS_MAX
             bytes_left = manifests.BYTES_MAX
-        found[place][-1].append(head)
-        room[place] = ids_left - head.count, bytes_left - size
+        found[source_topic][-1].append(head)
+        room[source_topic] = ids_left - head.count, bytes_left - size
     return found, True

@@ -9,8 +9,8 @@ from bothends.relay.pipeline import Pipeline
 from bothends.relay.records import TYPE, Row, is_resent
 from bothends.stores import Store
 from bothends.verification.keeper import Keeper
-from bothends.verification.later_events import Overtaking
-from bothends.verification.manifest_writer import Lister
+from bothends.verification.later_events import LaterEvents
+from bothends.verification.manifest_writer import ManifestWriter
 
 __all__ = ["VerificationHooks"]
 
@@ -19,19 +19,21 @@ class VerificationHooks(RelayHooks):
     def __init__(self, store: Store, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
         self._keeper = Keeper(pipeline.me, store.admin, pipeline.steps.held, pipeline.begin_fenced)
-        self._overtaking = Overtaking(store.admin)
-        self._lister = Lister(store, pipeline, self._keeper, self._overtaking)
+        self._later_events = LaterEvents(store.admin)
+        self._manifest_writer = ManifestWriter(store, pipeline, self._keeper, self._later_events)
         pipeline.run(self._keeper.declare(pipeline.settings.keeps, starts=True))
 
     @property
     def stores_confirmed(self) -> bool:
-        return bool(self._keeper.on)
+        return bool(self._keeper.kept_sources)
 
     def before_sending(self, rows: Sequence[Row]) -> Sequence[Row]:
         if not any(map(is_resent, [row for row in rows if not row[TYPE]])):
             return rows
         self._keeper.flush()
-        return self._pipeline.run(self._overtaking.completed(rows, self._pipeline.rows_in_flight(), self._keeper.on))
+        return self._pipeline.run(
+            self._later_events.complete_headers(rows, self._pipeline.rows_in_flight(), self._keeper.kept_sources)
+        )
 
     def on_confirmed(self, rows: Sequence[Row]) -> None:
         self._keeper.add(rows)
@@ -43,7 +45,7 @@ class VerificationHooks(RelayHooks):
         self._keeper.flush()
 
     def on_lanes_gained(self) -> None:
-        self._overtaking.forget()
+        self._later_events.forget()
 
     def do_due_work(self, now: float) -> bool:
-        return self._lister.turn(now)
+        return self._manifest_writer.write_due(now)

@@ -19,16 +19,16 @@ from bothends.core.lanes import LANES
 from bothends.errors import ConfigError
 from bothends.repairs.audit import Actor, audit
 from bothends.repairs.errors import Refused
-from bothends.stores import Store, dated_rows, kept_events
+from bothends.stores import Store, dated_rows, kept_events, meta
 from bothends.stores.connection import Connection
-from bothends.stores.operations.resends import LEASE_ROW, release_lease
+from bothends.stores.operations.resends import release_lease
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.system.processes import lives, this_process
-from bothends.verification.resend_rows import copies, is_event, manifest_copies
-from bothends.verification.resend_selection import Chosen, add_unsettled
+from bothends.verification.resend_rows import is_event, make_copies, make_manifest_copies
+from bothends.verification.resend_selection import ResendSelection, add_unsettled
 
-__all__ = ["RATE", "Sending", "resend"]
+__all__ = ["RATE", "ResendOptions", "resend"]
 
 RATE = 1_000.0
 _ROWS_MAX, _BYTES_MAX = 500, 4 * 1024 * 1024
@@ -38,8 +38,8 @@ _NAMES_MAX = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Sending:
-    """Raises ConfigError for a value out of range."""
+class ResendOptions:
+    """How copies are sent, and for whom. Raises ConfigError for a value out of range."""
 
     to: Sequence[str] | None
     """The consumers that the copies are for. None: all."""
@@ -64,8 +64,8 @@ class Sending:
 def resend(
     store: Store,
     connection: Connection,
-    chosen: Chosen,
-    sending: Sending,
+    selection: ResendSelection,
+    options: ResendOptions,
     actor: Actor,
     sent: Callable[[int], object] = lambda _: None,
 ) -> None:
@@ -75,23 +75,23 @@ def resend(
     ask = partial(run, executor=connection)
     name = uuid.uuid4().hex[:16]
     common = Resent(
-        name, 0.0, ask(kept_events.now_s(admin)), None if sending.to is None else list(sending.to), after=chosen.after
+        name, 0.0, ask(kept_events.now_s(admin)), None if options.to is None else list(options.to), after=selection.after
     )
     in_transaction(connection, partial(_take_lease, store, name))
     me = None
     try:
-        if sending.first:
+        if options.first:
             me = _take_lanes(store, connection)
-            add_unsettled(store, ask, chosen)
-        detail = _detail(chosen, sending)
-        in_transaction(connection, partial(audit, admin, actor, "outbox resend", chosen.choice.source, detail))
+            add_unsettled(store, ask, selection)
+        detail = _describe_for_audit(selection, options)
+        in_transaction(connection, partial(audit, admin, actor, "outbox resend", selection.criteria.source, detail))
         began = time.monotonic()
         count = 0
-        rows = chain(copies(store, ask, chosen, common), manifest_copies(store, ask, chosen))
-        for some in _chunks(rows, _ROWS_MAX if sending.first else min(_ROWS_MAX, math.ceil(sending.rate / 10))):
-            if not sending.first:
-                time.sleep(max(0.0, began + count / sending.rate - time.monotonic()))
-            in_transaction(connection, partial(_add, store, name, me, some, by_message=chosen.choice.by_message))
+        rows = chain(make_copies(store, ask, selection, common), make_manifest_copies(store, ask, selection))
+        for some in _split_into_chunks(rows, _ROWS_MAX if options.first else min(_ROWS_MAX, math.ceil(options.rate / 10))):
+            if not options.first:
+                time.sleep(max(0.0, began + count / options.rate - time.monotonic()))
+            in_transaction(connection, partial(_add_copies, store, name, me, some, by_message=selection.criteria.by_message))
             count += len(some)
             sent(sum(map(is_event, some)))
     finally:
@@ -102,11 +102,11 @@ def resend(
 
 def _take_lease(store: Store, name: str) -> Steps[None]:
     """Two resends at once could let one's later event of a key overtake the other's earlier one, after its probes."""
-    yield from store.admin.lock(LEASE_ROW)
-    for row in (yield from dated_rows.read(store.admin, LEASE_ROW, 1)):
+    yield from store.admin.lock(meta.RESENDING)
+    for row in (yield from dated_rows.read(store.admin, meta.RESENDING, 1)):
         if row.fields[0] != name and row.age_s < _LEASE_S and lives(row.fields[1]) is not False:
             raise Refused("another resend of this outbox is running; wait until it has ended")
-    yield from dated_rows.write(store.admin, LEASE_ROW, [name, this_process()])
+    yield from dated_rows.write(store.admin, meta.RESENDING, [name, this_process()])
 
 
 def _take_lanes(store: Store, connection: Connection) -> int:
@@ -133,7 +133,7 @@ def _take_lanes(store: Store, connection: Connection) -> int:
     return me
 
 
-def _add(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow], *, by_message: bool) -> Steps[None]:
+def _add_copies(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow], *, by_message: bool) -> Steps[None]:
     yield from _take_lease(store, name)
     if me is None:
         yield from (store.messages if by_message else store.outbox).add(rows)
@@ -143,7 +143,7 @@ def _add(store: Store, name: str, me: int | None, rows: Sequence[OutboxRow], *, 
         raise Refused("the command stood still for too long, and a relay has begun; run it again")
 
 
-def _chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:
+def _split_into_chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:
     some: list[OutboxRow] = []
     size = 0
     for row in rows:
@@ -157,17 +157,17 @@ def _chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:
         yield some
 
 
-def _detail(chosen: Chosen, sending: Sending) -> dict[str, Any]:
+def _describe_for_audit(selection: ResendSelection, options: ResendOptions) -> dict[str, Any]:
     """Has no keys, which may be personal data."""
-    choice = chosen.choice
+    criteria = selection.criteria
     return {
-        "events": sum(chosen.plan.counts().values()),
-        "for": sending.to or "all",
-        "topic": choice.topic,
-        "since": choice.since,
-        "until": choice.until,
-        "ids": sorted(choice.ids)[:_NAMES_MAX],
-        "keys": len(choice.keys),
-        "manifests": choice.manifests,
-        "first": sending.first,
+        "events": sum(selection.plan.counts().values()),
+        "for": options.to or "all",
+        "topic": criteria.topic,
+        "since": criteria.since,
+        "until": criteria.until,
+        "ids": sorted(criteria.ids)[:_NAMES_MAX],
+        "keys": len(criteria.keys),
+        "manifests": criteria.manifests,
+        "first": options.first,
     }

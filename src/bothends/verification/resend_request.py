@@ -18,16 +18,16 @@ from bothends.repairs.errors import NotThere
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept_events
 from bothends.stores.steps import run
-from bothends.verification.resend import Sending
-from bothends.verification.resend_selection import Choice, Chosen, choose
+from bothends.verification.resend import ResendOptions
+from bothends.verification.resend_selection import ResendCriteria, ResendSelection, select_events
 
-__all__ = ["Wanted", "addressees", "find", "report"]
+__all__ = ["ResendRequest", "addressees", "find", "report"]
 
 _NAMED_MAX = 10_000
 
 
-class Wanted(NamedTuple):
-    """As people type it."""
+class ResendRequest(NamedTuple):
+    """What an operator wants to resend, as typed."""
 
     service: str | None = None
     source: str | None = None
@@ -40,21 +40,25 @@ class Wanted(NamedTuple):
 
 
 def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
-    """Returns ``Sending.to``. Raises ConfigError unless exactly one of the two is given."""
+    """Returns ``ResendOptions.to``. Raises ConfigError unless exactly one of the two is given."""
     if bool(names) == everyone:
         raise ConfigError("a resend is either for named consumers or for all; give --for CONSUMER, or --all-consumers")
     return [part.strip() for name in names for part in name.split(",")] or None
 
 
-def find(console: Console, wanted: Wanted, searched: Callable[[int], object] = lambda _: None) -> list[tuple[Database, Chosen]]:
+def find(
+    console: Console, request: ResendRequest, searched: Callable[[int], object] = lambda _: None
+) -> list[tuple[Database, ResendSelection]]:
     """Returns what each service has of the wanted events. The caller must close each. Raises ConfigError for a wrong value, and
     NotThere if nothing matches."""
-    found: list[tuple[Database, Chosen]] = []
+    found: list[tuple[Database, ResendSelection]] = []
     try:
-        for database, choice in list(_choices(console, wanted)):
-            found.append((database, choose(database.store, partial(run, executor=database.connection), choice, searched)))
+        for database, criteria in list(_parse_criteria(console, request)):
+            found.append(
+                (database, select_events(database.store, partial(run, executor=database.connection), criteria, searched))
+            )
         if not (some := [one for one in found if one[1].plan.counts() or any(one[1].manifests.values())]):
-            oldest = min((chosen.oldest for _, chosen in found if chosen.oldest is not None), default=None)
+            oldest = min((selection.oldest for _, selection in found if selection.oldest is not None), default=None)
             raise NotThere(
                 "no kept event matches; "
                 + (
@@ -65,8 +69,8 @@ def find(console: Console, wanted: Wanted, searched: Callable[[int], object] = l
                 )
             )
     except BaseException:
-        for _, chosen in found:
-            chosen.close()
+        for _, selection in found:
+            selection.close()
         raise
     for one in found:
         if one not in some:
@@ -74,16 +78,16 @@ def find(console: Console, wanted: Wanted, searched: Callable[[int], object] = l
     return some
 
 
-def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choice]]:
-    services = [one for one in console.app.chosen(wanted.service) if wanted.source in (None, one.source)]
+def _parse_criteria(console: Console, request: ResendRequest) -> Iterator[tuple[Database, ResendCriteria]]:
+    services = [one for one in console.app.chosen(request.service) if request.source in (None, one.source)]
     if not services:
         raise ConfigError(
-            f"{console.app.name} has no service with the source {wanted.source!r}; run this command in the "
+            f"{console.app.name} has no service with the source {request.source!r}; run this command in the "
             "application that publishes these events"
         )
-    if len(wanted.keys) + len(wanted.ids) > _NAMED_MAX:
+    if len(request.keys) + len(request.ids) > _NAMED_MAX:
         raise ConfigError(f"more than {_NAMED_MAX} keys and ids; choose by topic and time instead")
-    for id in wanted.ids:
+    for id in request.ids:
         if id.encode(errors="replace").decode() != id:
             raise ConfigError(f"the id {id[:100]!a} is no UTF-8; copy it from `bothends missing list`")
     places = list(dict.fromkeys((console.database(one), one.source) for one in services))
@@ -95,7 +99,7 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
             f"{', '.join(one.name for one in services)} has kept no published events; give the Service "
             "outbox_keep=timedelta(days=7), and start its relay"
         )
-    if wanted.manifests is not None and (wanted.topic is None or len(places) > 1):
+    if request.manifests is not None and (request.topic is None or len(places) > 1):
         raise ConfigError(
             "each topic of each source and database numbers its own manifests; give --topic, and --source or --service"
         )
@@ -104,20 +108,20 @@ def _choices(console: Console, wanted: Wanted) -> Iterator[tuple[Database, Choic
         by_message = any(need_source(console.app.settings[one.name]) == "message" for one in services if one.source == source)
         yield (
             database,
-            Choice(
+            ResendCriteria(
                 source,
-                wanted.topic and wanted.topic.strip(),
-                _time(wanted.since, now_s),
-                _time(wanted.until, now_s),
-                frozenset(map(parse, wanted.keys)),
-                frozenset(wanted.ids),
-                _numbers(wanted.manifests),
+                request.topic and request.topic.strip(),
+                _parse_time(request.since, now_s),
+                _parse_time(request.until, now_s),
+                frozenset(map(parse, request.keys)),
+                frozenset(request.ids),
+                _parse_manifest_numbers(request.manifests),
                 by_message,
             ),
         )
 
 
-def _time(text: str | None, now_s: float) -> float | None:
+def _parse_time(text: str | None, now_s: float) -> float | None:
     if text is None:
         return None
     if (ago_s := seconds_of(text)) is not None:
@@ -133,7 +137,7 @@ def _time(text: str | None, now_s: float) -> float | None:
     return at.timestamp()
 
 
-def _numbers(text: str | None) -> list[tuple[int, int]]:
+def _parse_manifest_numbers(text: str | None) -> list[tuple[int, int]]:
     try:
         return [] if text is None else ranges_of(text)
     except ValueError:
@@ -142,11 +146,11 @@ def _numbers(text: str | None) -> list[tuple[int, int]]:
         ) from None
 
 
-def report(console: Console, found: Sequence[Chosen], sending: Sending) -> dict[str, Any]:
+def report(console: Console, found: Sequence[ResendSelection], options: ResendOptions) -> dict[str, Any]:
     """Returns the numbers of events and manifests by topic, what was asked for and is not kept, and ``notes`` on the risks."""
     topics = [
         {
-            "source": one.choice.source,
+            "source": one.criteria.source,
             "topic": topic,
             "events": counts.get(topic, 0),
             "manifests": sum(last - first + 1 for first, last in one.manifests.get(topic, ())),
@@ -157,23 +161,23 @@ def report(console: Console, found: Sequence[Chosen], sending: Sending) -> dict[
     ]
     topics = [one for one in topics if one["events"] or one["manifests"]]
     notes = [
-        f"{one.choice.source} has kept nothing from before {rfc3339(one.oldest)}"
+        f"{one.criteria.source} has kept nothing from before {rfc3339(one.oldest)}"
         for one in found
-        if one.oldest is not None and one.choice.since is not None and one.choice.since < one.oldest
+        if one.oldest is not None and one.criteria.since is not None and one.criteria.since < one.oldest
     ]
     notes += [
-        f"{one.choice.source} has at times kept no events, so those from before count as late"
+        f"{one.criteria.source} has at times kept no events, so those from before count as late"
         for one in found
-        if one.oldest is not None and max(one.oldest, one.choice.since or 0.0) < one.whole_since
+        if one.oldest is not None and max(one.oldest, one.criteria.since or 0.0) < one.whole_since
     ]
     names = {name for consumer in console.app.declared() for name in (consumer.name, *console.names(consumer))}
     notes += [
         f"{console.app.name} does not declare {name}: if that is misspelt, every consumer drops the copies"
-        for name in sending.to or ()
+        for name in options.to or ()
         if name not in names
     ]
     for consumer in console.app.declared():
-        addressed = sending.to is None or not {consumer.name, *console.names(consumer)}.isdisjoint(sending.to)
+        addressed = options.to is None or not {consumer.name, *console.names(consumer)}.isdisjoint(options.to)
         reads = any(one["topic"] in consumer.topics for one in topics)
         if addressed and reads and not consumer.built_in and (why := cannot_verify(consumer)):
             notes.append(f"{console.app.full_name(consumer)} makes a dead letter of each copy that it cannot recognise: {why}")
@@ -182,7 +186,7 @@ def report(console: Console, found: Sequence[Chosen], sending: Sending) -> dict[
     return {
         "events": sum(int(str(one["events"])) for one in topics),
         "topics": topics,
-        "for": sending.to,
+        "for": options.to,
         "not_kept": not_kept,
         "notes": notes,
     }

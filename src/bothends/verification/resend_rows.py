@@ -16,61 +16,64 @@ from bothends.core.times import rfc3339
 from bothends.ids import uuid7
 from bothends.relay.records import SOURCE, added_at, outgoing
 from bothends.repairs.errors import Refused
-from bothends.stores import Store
-from bothends.stores import kept_events as kept
+from bothends.stores import Store, kept_events
 from bothends.stores.resend_plan import Planned, ResendPlan
 from bothends.stores.steps import Run
 from bothends.verification.manifest_writer import epoch_of
-from bothends.verification.resend_selection import Chosen
+from bothends.verification.resend_selection import ResendSelection
 
-__all__ = ["copies", "is_event", "manifest_copies"]
+__all__ = ["make_copies", "is_event", "make_manifest_copies"]
 
 OTHERS_MAX = 100_000
 """Most later events of one key that probes ask for, besides the chosen ones."""
 _MANIFESTS = 25
 
 
-def copies(store: Store, run: Run, chosen: Chosen, common: Resent) -> Iterator[OutboxRow]:
+def make_copies(store: Store, run: Run, selection: ResendSelection, common: Resent) -> Iterator[OutboxRow]:
     """Yields the copies in the order of their first publication. A key with many later events gets its probes first.
     ``common`` has what all headers share."""
-    plan = chosen.plan
+    plan = selection.plan
     probes: dict[tuple[str, bytes], int | None] = {}
     """The number of probes of each key that needed some; None if it has too many later events."""
     for page, events in groupby(plan.chosen(), key=lambda one: one[1].page):
-        if (kept_events := run(kept.events_of(store.admin, [page])).get(page)) is None:
+        if (page_rows := run(kept_events.events_of(store.admin, [page])).get(page)) is None:
             raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
         for place, event in events:
-            row = tuple(kept_events[event.position])
+            row = tuple(page_rows[event.position])
             # A relay may have published it, and died, long before it was kept.
-            said = replace(common, first=min(event.first, added_at(row)), overtaken=event.first < chosen.whole_since)
-            later = _chunks(plan.later(event, place)) if event.key is not None else iter(())
+            header = replace(common, first=min(event.first, added_at(row)), overtaken=event.first < selection.whole_since)
+            later = _split_for_headers(plan.later(event, place)) if event.key is not None else iter(())
             ids = next(later, [])
             more = next(later, None)
             if more is None or event.key is None:
-                yield _copy(row, replace(said, later=[id for _, id in ids]))
+                yield _make_copy(row, replace(header, later=[id for _, id in ids]))
                 continue
             if (key := (event.topic, event.key)) not in probes:
-                probes[key] = yield from _probes(plan, event, place, row, said)
+                probes[key] = yield from _make_probes(plan, event, place, row, header)
             count = probes[key]
-            yield _copy(row, replace(said, overtaken=True) if count is None else replace(said, place=place, probes=count))
+            yield _make_copy(
+                row, replace(header, overtaken=True) if count is None else replace(header, place=place, probes=count)
+            )
 
 
-def _probes(
+def _make_probes(
     plan: ResendPlan,
     event: Planned,
     place: int,
     row: tuple[Any, ...],
-    said: Resent,
+    header: Resent,
 ) -> Generator[OutboxRow, None, int | None]:
     if plan.others(event, OTHERS_MAX) >= OTHERS_MAX:
         return None
     number = 0
-    for number, some in enumerate(_chunks(plan.later(event, place)), 1):
-        yield _copy(row, replace(said, after=None, probe=number, later=[id for _, id in some], places=[at for at, _ in some]))
+    for number, some in enumerate(_split_for_headers(plan.later(event, place)), 1):
+        yield _make_copy(
+            row, replace(header, after=None, probe=number, later=[id for _, id in some], places=[at for at, _ in some])
+        )
     return number
 
 
-def _chunks(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[int, str]]]:
+def _split_for_headers(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[int, str]]]:
     """Yields as many events at a time as one header takes."""
     some: list[tuple[int, str]] = []
     size = 0
@@ -85,7 +88,7 @@ def _chunks(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[int, str]]]
         yield some
 
 
-def _copy(row: tuple[Any, ...], said: Resent) -> OutboxRow:
+def _make_copy(row: tuple[Any, ...], header: Resent) -> OutboxRow:
     """The header comes first, since a schema's two headers must stay the last."""
     [record] = outgoing([row])
     return OutboxRow(
@@ -96,14 +99,14 @@ def _copy(row: tuple[Any, ...], said: Resent) -> OutboxRow:
         key=record.key,
         body=record.value,
         content_type=None,
-        time=rfc3339(said.sent),
+        time=rfc3339(header.sent),
         version=1,
         attributes={},
         deliver_at=None,
         delay_s=None,
         strict=False,
         given_id=False,
-        headers=[resent.encode(said), *(one for one in record.headers if one[0] not in resent.NAMES)],
+        headers=[resent.encode(header), *(one for one in record.headers if one[0] not in resent.NAMES)],
     )
 
 
@@ -112,10 +115,10 @@ def is_event(row: OutboxRow) -> bool:
     return not row.type and not (resent.find(row.headers[:1]) or Resent("", 0, 0)).probe
 
 
-def manifest_copies(store: Store, run: Run, chosen: Chosen) -> Iterator[OutboxRow]:
+def make_manifest_copies(store: Store, run: Run, selection: ResendSelection) -> Iterator[OutboxRow]:
     epoch = run(epoch_of(store))
-    for topic in run(kept.topics(store.admin)):
-        for first, last in chosen.manifests.get(topic.topic, ()) if topic.source == chosen.choice.source else ():
+    for topic in run(kept_events.topics(store.admin)):
+        for first, last in selection.manifests.get(topic.topic, ()) if topic.source == selection.criteria.source else ():
             for begin in range(first, last + 1, _MANIFESTS):
                 end = min(last, begin + _MANIFESTS - 1)
-                yield from run(kept.manifest_rows(store.admin, topic, begin, end, epoch=epoch, again=True)).values()
+                yield from run(kept_events.manifest_rows(store.admin, topic, begin, end, epoch=epoch, again=True)).values()

@@ -13,14 +13,14 @@ from bothends.stores.kept_events import Head
 from bothends.stores.resend_plan import Planned, ResendPlan
 from bothends.stores.steps import Run
 
-__all__ = ["Choice", "Chosen", "add_unsettled", "choose"]
+__all__ = ["ResendCriteria", "ResendSelection", "add_unsettled", "select_events"]
 
 _UNSETTLED_MAX = 200_000
 """More rows than a relay has in flight with any settings."""
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class ResendCriteria:
     """Selects the events of one source that meet all conditions. Times are Unix seconds of their publication."""
 
     source: str
@@ -46,8 +46,10 @@ class Choice:
 
 
 @dataclass(slots=True)
-class Chosen:
-    choice: Choice
+class ResendSelection:
+    """The kept events and manifests that meet the criteria. It must be closed."""
+
+    criteria: ResendCriteria
     after: int
     """The newest page that was searched."""
     oldest: float | None
@@ -64,79 +66,85 @@ class Chosen:
         self.plan.close()
 
 
-def choose(store: Store, run: Run, choice: Choice, searched: Callable[[int], object] = lambda _: None) -> Chosen:
+def select_events(
+    store: Store, run: Run, criteria: ResendCriteria, searched: Callable[[int], object] = lambda _: None
+) -> ResendSelection:
     """Reads the kept pages from the first chosen one to the newest. ``searched`` is told each number of events read."""
     admin = store.admin
-    oldest = run(kept_events.oldest(admin, choice.source))
-    keep = run(kept_events.keeps(admin)).get(choice.source)
-    chosen = Chosen(
-        choice, run(kept_events.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf
+    oldest = run(kept_events.oldest(admin, criteria.source))
+    keep = run(kept_events.keeps(admin)).get(criteria.source)
+    selection = ResendSelection(
+        criteria, run(kept_events.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf
     )
     try:
-        number = choice.manifests[0][0] if choice.manifests else None
-        first = run(kept_events.first_page(admin, choice.source, choice.topic, since=choice.since, manifest=number))
+        number = criteria.manifests[0][0] if criteria.manifests else None
+        first = run(kept_events.first_page(admin, criteria.source, criteria.topic, since=criteria.since, manifest=number))
         if first is not None:
-            _add_pages(store, run, chosen, first - 1, chosen.after, searched)
-        chosen.not_kept += [f"event {id}" for id in sorted(choice.ids) if not chosen.plan.has(id)]
-        _add_manifests(store, run, chosen)
+            _add_pages(store, run, selection, first - 1, selection.after, searched)
+        selection.not_kept += [f"event {id}" for id in sorted(criteria.ids) if not selection.plan.has(id)]
+        _add_manifests(store, run, selection)
     except BaseException:
-        chosen.close()
+        selection.close()
         raise
-    return chosen
+    return selection
 
 
-def _add_pages(store: Store, run: Run, chosen: Chosen, after: int, newest: int, searched: Callable[[int], object]) -> None:
-    """Adds the events behind the page ``after`` to the plan. Those behind ``chosen.after`` count only as later ones."""
-    choice = chosen.choice
+def _add_pages(
+    store: Store, run: Run, selection: ResendSelection, after: int, newest: int, searched: Callable[[int], object]
+) -> None:
+    """Adds the events behind the page ``after`` to the plan. Those behind ``selection.after`` count only as later ones."""
+    criteria = selection.criteria
     while after < newest:
-        heads, last = run(kept_events.heads(store.admin, choice.source, choice.topic, after))
+        heads, last = run(kept_events.heads(store.admin, criteria.source, criteria.topic, after))
         heads = [head for head in heads if head.id <= newest]
         after = newest if last == after else last
         events = run(kept_events.events_of(store.admin, [head.id for head in heads]))
         for head in heads:
-            wanted = head.id <= chosen.after and choice.has_page(head)
+            wanted = head.id <= selection.after and criteria.has_page(head)
             names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
-            chosen.plan.add(
-                Planned(head.topic, key, id, head.id, position, wanted and choice.has_event(key, id), head.at)
+            selection.plan.add(
+                Planned(head.topic, key, id, head.id, position, wanted and criteria.has_event(key, id), head.at)
                 for position, (key, id) in enumerate(names)
             )
             searched(head.count)
 
 
-def _add_manifests(store: Store, run: Run, chosen: Chosen) -> None:
-    choice = chosen.choice
+def _add_manifests(store: Store, run: Run, selection: ResendSelection) -> None:
+    criteria = selection.criteria
     topics = [
-        one for one in run(kept_events.topics(store.admin)) if one.source == choice.source and choice.topic in (None, one.topic)
+        one
+        for one in run(kept_events.topics(store.admin))
+        if one.source == criteria.source and criteria.topic in (None, one.topic)
     ]
     ranges = {
-        one.topic: run(kept_events.manifests_of(store.admin, one, since=choice.since, until=choice.until)) for one in topics
+        one.topic: run(kept_events.manifests_of(store.admin, one, since=criteria.since, until=criteria.until)) for one in topics
     }
-    low, high = ranges.get(choice.topic or "") or (0, 0)
-    for first, last in choice.manifests:
+    low, high = ranges.get(criteria.topic or "") or (0, 0)
+    for first, last in criteria.manifests:
         gone = [(first, last)] if not low else [(first, min(last, low - 1)), (max(first, high + 1), last)]
-        chosen.not_kept += [f"manifest {a}" if a == b else f"manifests {a}-{b}" for a, b in gone if a <= b]
-    if choice.keys or choice.ids:
+        selection.not_kept += [f"manifest {a}" if a == b else f"manifests {a}-{b}" for a, b in gone if a <= b]
+    if criteria.keys or criteria.ids:
         return
     for topic, found in ranges.items():
         if found is not None:
-            wanted = [(max(first, found[0]), min(last, found[1])) for first, last in choice.manifests or [found]]
-            chosen.manifests[topic] = [(first, last) for first, last in wanted if first <= last]
+            wanted = [(max(first, found[0]), min(last, found[1])) for first, last in criteria.manifests or [found]]
+            selection.manifests[topic] = [(first, last) for first, last in wanted if first <= last]
 
 
-def add_unsettled(store: Store, run: Run, chosen: Chosen) -> None:
+def add_unsettled(store: Store, run: Run, selection: ResendSelection) -> None:
     """Adds the events that were kept after the search, and those that a stopped relay may have published without keeping them:
     the first ones of the outbox and of the log, and the held and due ones. Needed only for copies that go ahead of these."""
 
     def add(rows: Sequence[tuple[str, str, str, bytes | None, str | bytes]]) -> None:
-        chosen.plan.add(
+        selection.plan.add(
             Planned(topic, key, id if isinstance(id, str) else id.decode(errors="replace"), 0, 0, False, 0.0)
             for source, type_, topic, key, id in rows
-            if type_ and source == chosen.choice.source
+            if type_ and source == selection.criteria.source
         )
 
-    _add_pages(store, run, chosen, chosen.after, run(kept_events.newest(store.admin)), lambda _: None)
+    _add_pages(store, run, selection, selection.after, run(kept_events.newest(store.admin)), lambda _: None)
     add(run(kept_events.held_names(store.admin, _UNSETTLED_MAX)))
-    if chosen.choice.by_message:
+    if selection.criteria.by_message:
         add(run(store.relay.log(messages=True).slots.waiting(_UNSETTLED_MAX)))
     cursors = run(store.relay.leases.cursors(EVERY_LANE))
     for stream in merge(Stream(1 << lane, cursor.hwm, cursor.snapshot) for lane, cursor in cursors.items()):

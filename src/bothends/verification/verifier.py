@@ -45,11 +45,11 @@ class Verifier:
     def __init__(self, worker: Worker, open_broker: Callable[[], Broker] | None = None, *, create: bool = False) -> None:
         self._host = worker.host
         self._store = worker.store
-        self._theirs = worker.broker
+        self._workers_broker = worker.broker
         self._open_broker = open_broker
         self._readers = [ManifestReader(worker, create=create)]
-        self._own: Broker | None = None
-        self._open: Connection | None = None
+        self._own_broker: Broker | None = None
+        self._open_connection: Connection | None = None
         self._states: dict[str, tuple[float, str | PublishError]] = {}
         """By topic, when the broker was last asked, and its answer."""
         self._checked_at = self._open_at = 0.0
@@ -62,23 +62,23 @@ class Verifier:
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         """Works on another thread, so that a silent broker does not delay a stop."""
         ready.set()
-        thread = threading.Thread(target=self._run, args=(stop,), name="bothends-manifests", daemon=True)
+        thread = threading.Thread(target=self._run_loop, args=(stop,), name="bothends-manifests", daemon=True)
         thread.start()
         stop.wait()
         thread.join(_CLOSE_S if any(reader.serves for reader in self._readers) else _POLL_S)
 
-    def _run(self, stop: threading.Event) -> None:
+    def _run_loop(self, stop: threading.Event) -> None:
         for reader in self._readers:
-            reader.look_in(LOOK_S)
+            reader.schedule_look(LOOK_S)
         try:
             while not stop.wait(self._pause_s()):
                 now = time.monotonic()
                 for reader in self._readers:
                     if now >= reader.look_at and not stop.is_set():
-                        with self._failing([reader]):
-                            self._look(reader, now)
-                if self._serving():
-                    self._serve(stop)
+                        with self._restart_on_error([reader]):
+                            self._look_for_manifests(reader, now)
+                if self._active_readers():
+                    self._read_and_compare(stop)
                 else:
                     self._disconnect()
         finally:
@@ -86,37 +86,37 @@ class Verifier:
 
     def _pause_s(self) -> float:
         """Polls do the waiting, if there is a subscription."""
-        serving = self._serving()
+        serving = self._active_readers()
         if any(reader.topics for reader in serving):
             return 0.0
         return max(0.0, min([ROUND_S] * bool(serving) + [reader.look_at - time.monotonic() for reader in self._readers]))
 
-    def _serving(self) -> list[ManifestReader]:
+    def _active_readers(self) -> list[ManifestReader]:
         return [reader for reader in self._readers if reader.serves]
 
     @contextmanager
-    def _failing(self, readers: Sequence[ManifestReader]) -> Iterator[None]:
+    def _restart_on_error(self, readers: Sequence[ManifestReader]) -> Iterator[None]:
         """After an error these readers begin anew, and the others go on."""
         try:
             yield
         except Exception as error:
             self._disconnect()
             for reader in readers:
-                reader.look_in(LOOK_S if reader.serves else min(2 * reader.wait_s, LOOK_MAX_S))
-                reader.failed(error)
+                reader.schedule_look(LOOK_S if reader.serves else min(2 * reader.wait_s, LOOK_MAX_S))
+                reader.note_failure(error)
 
-    def _broker(self) -> Broker:
+    def _get_broker(self) -> Broker:
         if self._open_broker is None:
-            return self._theirs
-        self._own = self._own or self._open_broker()
-        return self._own.grouped(self._store)
+            return self._workers_broker
+        self._own_broker = self._own_broker or self._open_broker()
+        return self._own_broker.grouped(self._store)
 
-    def _connection(self) -> Connection:
-        self._open = self._open or self._host.connect(name="bothends manifests")
-        return self._open
+    def _get_connection(self) -> Connection:
+        self._open_connection = self._open_connection or self._host.connect(name="bothends manifests")
+        return self._open_connection
 
     def _disconnect(self) -> None:
-        connection, self._open = self._open, None
+        connection, self._open_connection = self._open_connection, None
         if connection is not None:
             connection.close()
 
@@ -124,26 +124,26 @@ class Verifier:
         for reader in self._readers:
             reader.close()
         self._disconnect()
-        if self._own is not None:
-            self._own.close()
+        if self._own_broker is not None:
+            self._own_broker.close()
 
     # Looking for manifests
 
-    def _look(self, reader: ManifestReader, now: float) -> None:
+    def _look_for_manifests(self, reader: ManifestReader, now: float) -> None:
         if not reader.is_registered():
-            reader.look_in(LOOK_S, now)
+            reader.schedule_look(LOOK_S, now)
             return
-        broker = self._broker()
-        topics = [topic for topic in reader.wanted if self._is_there(broker, reader, topic)]
+        broker = self._get_broker()
+        topics = [topic for topic in reader.listed_by if self._can_subscribe(broker, reader, topic)]
         reader.has_looked = True
         if topics != reader.topics or (reader.has_open and not reader.serves):
             young_s = _YOUNG_LOG_S if broker.features.positions else _YOUNG_QUEUE_S
             reader.begin(broker, topics, young_s=young_s, reported_s=REPORTED_S, quiet_s=QUIET_S)
-        reader.look_in(LOOK_MAX_S if reader.serves else min(2 * reader.wait_s, LOOK_MAX_S), now)
+        reader.schedule_look(LOOK_MAX_S if reader.serves else min(2 * reader.wait_s, LOOK_MAX_S), now)
 
-    def _is_there(self, broker: Broker, reader: ManifestReader, topic: str) -> bool:
+    def _can_subscribe(self, broker: Broker, reader: ManifestReader, topic: str) -> bool:
         """A queue may outlive its topic, but gets no new reader then: it is asked for once, and then only with its topic."""
-        state = partial(self._state, broker, topic, reader.wait_s / 2)
+        state = partial(self._fetch_topic_state, broker, topic, reader.wait_s / 2)
         if (queues := queues_for(broker, topic)) is None:
             return state() in ("ok", "no_leader")
         try:
@@ -156,7 +156,7 @@ class Verifier:
         (reader.found.add if there else reader.found.discard)(topic)
         return there
 
-    def _state(self, broker: Broker, topic: str, fresh_s: float) -> str:
+    def _fetch_topic_state(self, broker: Broker, topic: str, fresh_s: float) -> str:
         """Asks once for all consumers of a topic."""
         asked_at, state = self._states.get(topic, (-math.inf, ""))
         if time.monotonic() - asked_at > fresh_s:
@@ -171,24 +171,24 @@ class Verifier:
 
     # Reading and comparing
 
-    def _serve(self, stop: threading.Event) -> None:
+    def _read_and_compare(self, stop: threading.Event) -> None:
         """Waits once at most, in the last poll: on queues, quiet time counts only between rounds that follow closely."""
-        subscribed = [reader for reader in self._serving() if reader.topics]
+        subscribed = [reader for reader in self._active_readers() if reader.topics]
         wait_s = _POLL_S
         for reader in subscribed:
-            with self._failing([reader]):
+            with self._restart_on_error([reader]):
                 reader.poll(wait_s if reader is subscribed[-1] else 0.0)
                 if reader.fetched and (len(subscribed) == 1 or reader.heartbeats() is None):
-                    reader.receive(self._connection())
+                    reader.receive(self._get_connection())
                     wait_s = 0.0
         self._receive_heartbeats()
-        for reader in self._serving():
+        for reader in self._active_readers():
             if reader.must_compare() and not stop.is_set():
-                with self._failing([reader]):
-                    reader.compare(self._connection(), ROUND_S)
-        if assigned := [reader for reader in self._serving() if reader.is_assigned]:
-            with self._failing(assigned):
-                self._ask_for_all(assigned)
+                with self._restart_on_error([reader]):
+                    reader.compare(self._get_connection(), ROUND_S)
+        if assigned := [reader for reader in self._active_readers() if reader.is_assigned]:
+            with self._restart_on_error(assigned):
+                self._sync_with_database(assigned)
 
     def _receive_heartbeats(self) -> None:
         """A quiet topic's empty manifests wait for a round, and are stored together."""
@@ -196,29 +196,31 @@ class Verifier:
         self._store_at = min(self._store_at, time.monotonic() + ROUND_S) if waiting else math.inf
         if time.monotonic() < self._store_at:
             return
-        self._store_at, stored = math.inf, set[int]()
-        with self._failing(waiting):
-            received = {reader.number: reader.heartbeats() or [] for reader in waiting}
-            stored = in_transaction(self._connection(), partial(self._store.hosts.receive_heartbeats, received))
+        self._store_at = math.inf
+        stored = set[int]()
+        with self._restart_on_error(waiting):
+            received = {reader.consumer_id: reader.heartbeats() or [] for reader in waiting}
+            stored = in_transaction(self._get_connection(), partial(self._store.hosts.receive_heartbeats, received))
         for reader in waiting:
-            with self._failing([reader]):
-                if reader.number in stored:
+            with self._restart_on_error([reader]):
+                if reader.consumer_id in stored:
                     reader.acknowledge()
                 elif reader.fetched:
-                    reader.receive(self._connection())
+                    reader.receive(self._get_connection())
 
-    def _ask_for_all(self, readers: Sequence[ManifestReader]) -> None:
+    def _sync_with_database(self, readers: Sequence[ManifestReader]) -> None:
+        """Records that these readers listen, and learns of open manifests that other processes have stored."""
         hosts = self._store.hosts
         now = time.monotonic()
         if now >= self._checked_at or not all(reader.is_checked for reader in readers):
             self._checked_at = now + _CHECKED_S
             for full in {reader.is_full for reader in readers}:
-                read = {reader.number: reader.listed_topics() for reader in readers if reader.is_full is full}
-                run(hosts.checked(read, listens=not full), self._connection())
+                read = {reader.consumer_id: reader.listed_topics() for reader in readers if reader.is_full is full}
+                run(hosts.checked(read, listens=not full), self._get_connection())
             for reader in readers:
                 reader.is_checked = True
         if now >= self._open_at:
             self._open_at = now + _OPEN_ROUNDS * ROUND_S
-            found = run(hosts.with_open_manifests([reader.number for reader in readers]), self._connection())
+            found = run(hosts.with_open_manifests([reader.consumer_id for reader in readers]), self._get_connection())
             for reader in readers:
-                reader.has_open = reader.has_open or reader.number in found
+                reader.has_open = reader.has_open or reader.consumer_id in found

@@ -23,8 +23,8 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.resends import has_resend_after, latest_audit
 from bothends.stores.steps import Steps, run
 from bothends.verification import resend_request
-from bothends.verification.resend import RATE, Sending, resend
-from bothends.verification.resend_selection import Chosen
+from bothends.verification.resend import RATE, ResendOptions, resend
+from bothends.verification.resend_selection import ResendSelection
 from bothends.web import inputs
 from bothends.web.backend import Visit
 
@@ -70,23 +70,23 @@ def repair(app: App, source: str, command: str) -> dict[str, Any]:
 
 def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
     """Returns the report of a dry run. Above a limit it has the reason as ``refused``, and perhaps no numbers."""
-    sending = _sending(asked)
+    options = _parse_options(asked)
     database = _database(visit, asked)
     seen = database.ask(_now(database.store.admin))
     found: dict[str, Any] = {
         "events": None,
         "topics": [],
-        "for": sending.to,
+        "for": options.to,
         "not_kept": [],
         "notes": [],
-        "command": _command(asked, sending),
+        "command": _command(asked, options),
         "seen": f"{seen.audit}.{seen.at_ms}",
         "refused": None,
     }
     try:
-        with _chosen(visit, asked, sending, seen) as chosen:
-            found |= resend_request.report(visit.console, [chosen], sending)
-            _check_size(found, sending, found["command"])
+        with _select_events(visit, asked, options, seen) as selection:
+            found |= resend_request.report(visit.console, [selection], options)
+            _check_size(found, options, found["command"])
     except TooLarge as error:
         found["refused"] = error.why
     return found
@@ -97,13 +97,15 @@ def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
     has had a resend since. Raises TooLarge above a limit."""
     if not re.fullmatch(r"[0-9]{1,18}\.[0-9]{1,13}", asked.seen):
         raise ConfigError("seen is not that of a dry run; take it from `GET /api/resend`")
-    sending, database, seen = _sending(asked), _database(visit, asked), _Seen(*map(int, asked.seen.split(".")))
-    command = _command(asked, sending)
+    options = _parse_options(asked)
+    database = _database(visit, asked)
+    seen = _Seen(*map(int, asked.seen.split(".")))
+    command = _command(asked, options)
     count = 0
-    with _chosen(visit, asked, sending, seen) as chosen:
-        report = resend_request.report(visit.console, [chosen], sending)
-        _check_size(report, sending, command)
-        if database.ask(has_resend_after(database.store.admin, chosen.choice.source, seen.audit)):
+    with _select_events(visit, asked, options, seen) as selection:
+        report = resend_request.report(visit.console, [selection], options)
+        _check_size(report, options, command)
+        if database.ask(has_resend_after(database.store.admin, selection.criteria.source, seen.audit)):
             return None
 
         def sent(more: int) -> None:
@@ -115,7 +117,7 @@ def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
                 CUT_OFF_S,
                 database,
                 sent,
-                partial(resend, database.store, database.connection, chosen, sending, visit.actor(asked.reason)),
+                partial(resend, database.store, database.connection, selection, options, visit.actor(asked.reason)),
             )
         except TooSlow as error:
             visit.backend.changed()
@@ -125,10 +127,10 @@ def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
     return report
 
 
-def _sending(asked: inputs.Resend) -> Sending:
+def _parse_options(asked: inputs.Resend) -> ResendOptions:
     if bool(asked.consumers) == asked.all_consumers:
         raise ConfigError("a resend is either for named consumers or for all; choose one of the two")
-    return Sending(resend_request.addressees(asked.consumers, everyone=asked.all_consumers), asked.rate)
+    return ResendOptions(resend_request.addressees(asked.consumers, everyone=asked.all_consumers), asked.rate)
 
 
 def _database(visit: Visit, asked: inputs.Resend) -> Database:
@@ -137,7 +139,7 @@ def _database(visit: Visit, asked: inputs.Resend) -> Database:
     return visit.console.databases(asked.service)[0]
 
 
-def _command(asked: inputs.Resend, sending: Sending) -> str:
+def _command(asked: inputs.Resend, options: ResendOptions) -> str:
     given = [
         ("--service", asked.service),
         ("--topic", asked.topic),
@@ -146,19 +148,21 @@ def _command(asked: inputs.Resend, sending: Sending) -> str:
         ("--manifests", asked.manifests),
         *(("--key", shown(parse(key))) for key in asked.keys),
         *(("--id", id_) for id_ in asked.event_ids),
-        *(("--for", name) for name in sending.to or ()),
+        *(("--for", name) for name in options.to or ()),
         ("--rate", None if asked.rate == RATE else f"{asked.rate:.15g}"),
     ]
     words = [word for option, value in given if value is not None for word in (option, value)]
     if not all(map(str.isprintable, words)):  # a terminal would act on them when the command is pasted
         raise ConfigError("a value has a control character; remove it, or choose the event by its key or time")
-    return f"{hint(_COMMAND)} {shlex.join(words + ['--all-consumers'] * (sending.to is None))}"
+    return f"{hint(_COMMAND)} {shlex.join(words + ['--all-consumers'] * (options.to is None))}"
 
 
 @contextmanager
-def _chosen(visit: Visit, asked: inputs.Resend, sending: Sending, seen: _Seen) -> Iterator[Chosen]:
+def _select_events(visit: Visit, asked: inputs.Resend, options: ResendOptions, seen: _Seen) -> Iterator[ResendSelection]:
     """Counts durations back from the dry run, and leaves out later events, so that it and the resend choose the same."""
-    database, command, count = _database(visit, asked), _command(asked, sending), 0
+    database = _database(visit, asked)
+    command = _command(asked, options)
+    count = 0
 
     def at(text: str | None) -> str | None:
         if text is None or (ago_s := seconds_of(text)) is None:
@@ -170,7 +174,7 @@ def _chosen(visit: Visit, asked: inputs.Resend, sending: Sending, seen: _Seen) -
         if (count := count + more) > SEARCHED_MAX:
             raise TooLarge(f"more than {SEARCHED_MAX:,} kept events would have to be searched", command)
 
-    wanted = resend_request.Wanted(
+    request = resend_request.ResendRequest(
         asked.service,
         topic=asked.topic,
         since=at(asked.since),
@@ -180,20 +184,20 @@ def _chosen(visit: Visit, asked: inputs.Resend, sending: Sending, seen: _Seen) -
         manifests=asked.manifests,
     )
     try:
-        [(_, chosen)] = _within(database.limit_s, database, searched, partial(resend_request.find, visit.console, wanted))
+        [(_, selection)] = _within(database.limit_s, database, searched, partial(resend_request.find, visit.console, request))
     except TooSlow as error:
         raise TooLarge(f"the search has taken more than {database.limit_s:g} s", command) from error
-    with closing(chosen):
-        yield chosen
+    with closing(selection):
+        yield selection
 
 
-def _check_size(report: dict[str, Any], sending: Sending, command: str) -> None:
+def _check_size(report: dict[str, Any], options: ResendOptions, command: str) -> None:
     count = report["events"] + sum(one["manifests"] for one in report["topics"])
     if count > SENT_MAX:
         raise TooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)
-    if count / sending.rate > SENDING_S:
+    if count / options.rate > SENDING_S:
         raise TooLarge(
-            f"at this rate it takes {math.ceil(count / sending.rate)} s, and the dashboard sends for at most {SENDING_S:g} s",
+            f"at this rate it takes {math.ceil(count / options.rate)} s, and the dashboard sends for at most {SENDING_S:g} s",
             command,
         )
 

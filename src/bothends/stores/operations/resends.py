@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
+from bothends.stores import meta
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
-__all__ = ["LEASE_ROW", "has_resend_after", "latest_audit", "release_lease"]
-
-LEASE_ROW = "resending"
-"""The dated row of ``meta`` that names the running resend and its process. Also the name of the lock for it."""
+__all__ = ["has_resend_after", "latest_audit", "release_lease"]
 
 
 def release_lease(texts: SqlTexts, resend: str) -> Steps[None]:
-    """Alone. Deletes ``LEASE_ROW``, unless another resend has taken it."""
-    yield texts.change("delete from {s}.meta where name = :row and value like :mine", row=LEASE_ROW, mine=f"%{resend}%")
+    """Alone. Deletes the row ``meta.RESENDING``, unless another resend has taken it."""
+    yield texts.change("delete from {s}.meta where name = :row and value like :mine", row=meta.RESENDING, mine=f"%{resend}%")
 
 
 def latest_audit(texts: SqlTexts) -> Steps[tuple[int, float]]:
