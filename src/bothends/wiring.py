@@ -1,5 +1,5 @@
-"""Joins the features to the engine. Every relay and worker of the package gets its hooks from here: those of the commands,
-the test kit, the explorer and the demo alike.
+"""Joins the features to the engine. Every relay, worker and status of the package gets its hooks from here: those of the
+commands, the test kit, the explorer and the demo alike.
 
 A feature is imported when it is first asked for, so that a process loads only what its role needs.
 """
@@ -12,6 +12,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from bothends.admin.hooks import StatusHooks
     from bothends.brokers.contract import Broker
     from bothends.relay.hooks import RelayHooks
     from bothends.relay.pipeline import Pipeline
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from bothends.worker.hooks import Upgrade
     from bothends.worker.host import Host
 
-__all__ = ["WorkerThreads", "import_features", "relay_hooks", "upgrade"]
+__all__ = ["WorkerThreads", "import_features", "relay_hooks", "status_hooks", "upgrade"]
 
 
 def import_features() -> None:
@@ -38,6 +39,13 @@ def relay_hooks(store: Store, pipeline: Pipeline) -> RelayHooks:
     from bothends.verification.relay_hooks import VerificationHooks
 
     return VerificationHooks(store, pipeline)
+
+
+def status_hooks() -> StatusHooks:
+    """The ``hooks`` of the status, its findings, gauges and alerts."""
+    from bothends.verification.status_hooks import VerificationStatus
+
+    return VerificationStatus()
 
 
 def upgrade(consumer: Consumer, name: str, row: Recorded, store: Store, connection: Connection, broker: Broker) -> Upgrade:

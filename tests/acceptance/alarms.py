@@ -6,11 +6,11 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
-from bothends.admin import missing
 from bothends.admin.status import consumer_status
 from bothends.demo.comparisons import last_manifest, of_consumer
 from bothends.stores import open_store
 from bothends.stores.steps import run
+from bothends.verification import missing_events
 from tests.acceptance.ground import Ground
 
 REASONS = ("late", "maybe_handled")
@@ -29,12 +29,12 @@ class Alarms:
         admin = self._store.admin
         with closing(self._store.connect(name="prove")) as connection:
             for status in run(consumer_status(admin), connection):
-                status |= run(missing.verification(admin, status["consumer"], status["topics"], None), connection)
+                status |= run(missing_events.verification(admin, status["consumer"], status["topics"], None), connection)
                 status["verified"] = [one | {"overdue": False} for one in status["verified"]]
                 self._samples += bool(status["verified"])
                 self._unverified = sum(one["unverified"] for one in status["verified"])
-                for what, _, kind, _ in missing.problems(status):
-                    self._raise(kind, what)
+                for problem in missing_events.problems(status):
+                    self._raise(problem.kind, problem.what)
 
     def is_verified(self) -> bool:
         """Whether the consumer has found every published event: until then an alarm may still come."""

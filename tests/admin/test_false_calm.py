@@ -21,6 +21,7 @@ from bothends.errors import RegistryError
 from bothends.handling.running.runner import Runner
 from bothends.web import User, inputs, views
 from bothends.web.backend import Backend, Visit
+from bothends.wiring import status_hooks
 from bothends.worker import maintenance
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
@@ -65,7 +66,7 @@ def test_a_worker_that_tries_the_same_messages_for_ever_says_why(
 
 def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def kinds() -> list[str]:
-        return [one.kind for one in findings(status.read(console, None))]
+        return [one.kind for one in findings(status.read(console, None, status_hooks()), status_hooks())]
 
     number, url = shelf.consumer(), f"embedded:///{tmp_path}/log.db"
     shelf.sql("update {s}.consumers set started_at = {ago:day_s}, seen_at = {in:day_s}", day_s=86_400)
@@ -78,7 +79,7 @@ def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path:
         assert kinds() == []  # the first event after a quiet day
         monkeypatch.setattr(status, "time", SimpleNamespace(time=lambda: time.time() + 3600))
         assert kinds() == ["stalled"]
-        assert "crash suspect" in findings(status.read(console, None))[0].fix
+        assert "crash suspect" in findings(status.read(console, None, status_hooks()), status_hooks())[0].fix
         shelf.sql("update {s}.consumers set paused = true")
         assert kinds() == ["paused"]
         shelf.sql("update {s}.consumers set paused = false")
@@ -99,7 +100,7 @@ def test_readings_that_are_always_slow_still_reach_the_alerts(monkeypatch: pytes
     numbers, now, turn = {"outboxes": [], "consumers": [], "problems": []}, 0.0, threading.Semaphore(0)
     monkeypatch.setattr(metrics, "WAIT_S", 0.01)
     monkeypatch.setattr(status, "read", lambda *_: turn.acquire(timeout=HANG_S) and numbers)
-    figures = metrics.DatabaseMetrics(of(Service("inventory")), clock=lambda: now)
+    figures = metrics.DatabaseMetrics(of(Service("inventory")), status_hooks(), clock=lambda: now)
     assert figures.numbers()["problems"]
     turn.release()
     until(lambda: figures.numbers() is numbers and not figures._reading.is_alive())

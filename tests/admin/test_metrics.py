@@ -24,6 +24,7 @@ from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import Filter
 from bothends.stores import Store
 from bothends.telemetry.metrics import TOPICS_MAX
+from bothends.wiring import status_hooks
 from tests.admin.shelf import Shelf
 from tests.metrics.scraping import samples
 from tests.waiting import HANG_S, until
@@ -44,7 +45,7 @@ def service(store: Store, tmp_path: Path) -> Service:
 
 
 def read(service: Service) -> dict[str, float]:
-    return samples(DatabaseMetrics(of(service)).text())
+    return samples(DatabaseMetrics(of(service), status_hooks()).text())
 
 
 @pytest.fixture(autouse=True)
@@ -61,7 +62,7 @@ def test_200_scrapes_ask_the_database_once(service: Service, shelf: Shelf, monke
     shelf.outbox(3)
     asked, now, real = [], 0.0, status.read
     monkeypatch.setattr(status, "read", lambda *given: asked.append(1) or real(*given))
-    figures = DatabaseMetrics(of(service), clock=lambda: now)
+    figures = DatabaseMetrics(of(service), status_hooks(), clock=lambda: now)
     with ThreadPoolExecutor(8) as pool:
         [text] = set(pool.map(lambda _: figures.text(), range(200)))
     assert (samples(text)["outbox_pending{outbox=inventory}"], len(asked)) == (3, 1)
@@ -160,7 +161,7 @@ def test_a_database_that_is_away_or_silent_has_no_numbers(monkeypatch: pytest.Mo
     go, asked = threading.Event(), []
     monkeypatch.setattr(metrics, "WAIT_S", 0.01)
     monkeypatch.setattr(DatabaseMetrics, "_read", lambda _: asked.append(1) or go.wait(HANG_S))
-    figures = DatabaseMetrics(of(service))
+    figures = DatabaseMetrics(of(service), status_hooks())
     assert samples(figures.text()) == samples(figures.text()) == {"database_up{outbox=inventory}": 0}
     go.set()
     assert until(lambda: asked) == [1]

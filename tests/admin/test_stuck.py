@@ -35,6 +35,7 @@ from bothends.relay import Relay, RelaySettings
 from bothends.stores import troubles
 from bothends.stores.troubles import Trouble
 from bothends.testing.clock import earlier
+from bothends.wiring import status_hooks
 from bothends.worker import Worker
 from bothends.worker.in_flight import InFlight
 from bothends.worker.stall_detector import TroubleReport
@@ -109,10 +110,10 @@ class Site:
             return in_flight.busy() and not in_flight.unsettled()
 
     def numbers(self) -> dict[str, Any]:
-        return status.read(self.console, None)
+        return status.read(self.console, None, status_hooks())
 
     def health(self) -> dict[str, str]:
-        return {one.kind: one.what for one in findings(self.numbers())}
+        return {one.kind: one.what for one in findings(self.numbers(), status_hooks())}
 
 
 class QueueSite(Site):
@@ -360,9 +361,11 @@ def test_health_turns_red_names_the_cause_and_turns_green_again(site: Site, way:
     _turns_green(site, but=set())
     with way(site):
         numbers = site.numbers()
-        assert cause in {one.kind: one.what for one in findings(numbers)}.get(kind, ""), findings(numbers)
+        assert cause in {one.kind: one.what for one in findings(numbers, status_hooks())}.get(kind, ""), findings(
+            numbers, status_hooks()
+        )
         assert PRIVATE not in str(numbers)
-        gauges, name = metrics.gauges(site.console, numbers), site.desk.consumer.name
+        gauges, name = metrics.gauges(site.console, numbers, status_hooks()), site.desk.consumer.name
         assert gauges["consumer_alive", name] == [0] if kind == "no_worker" else gauges["consumer_troubles", name] >= [1]
     site.works()
     _turns_green(site, but={"topic_lost"} if way is topic_is_deleted else set())  # that stays for seven days
@@ -500,7 +503,7 @@ def test_a_service_with_only_jobs_needs_no_broker(shelf: Shelf) -> None:
     service = Service("inventory", database=shelf.store.url)
     service.job("tick", every=timedelta(hours=1))(lambda run, ctx: None)
     with closing(Console(of(service))) as console:
-        assert [one.kind for one in findings(status.read(console, None))] == ["no_worker"]
+        assert [one.kind for one in findings(status.read(console, None, status_hooks()), status_hooks())] == ["no_worker"]
 
 
 @pytest.mark.usefixtures("patient")

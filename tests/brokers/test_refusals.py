@@ -26,6 +26,7 @@ from bothends.runtime.purger import Purger
 from bothends.stores import open_store
 from bothends.stores.faults import is_refusal
 from bothends.testing.conformance.topics import log_of, numbered
+from bothends.wiring import status_hooks
 from bothends.worker import Worker
 from tests.brokers.patience import LONG_S
 from tests.brokers.test_postgresql_conformance import sql, tables_of
@@ -44,7 +45,7 @@ class Site:
         self.desk, self.broker, self.console, self.url, self._caplog = desk, broker, console, broker.url, caplog
 
     def health(self) -> dict[str, str]:
-        return {one.kind: one.what for one in findings(status.read(self.console, None))}
+        return {one.kind: one.what for one in findings(status.read(self.console, None, status_hooks()), status_hooks())}
 
     def lines(self) -> set[tuple[str, str]]:
         return {(one.levelname, one.event) for one in self._caplog.records if one.event.startswith(("refused", "outage_b"))}

@@ -19,6 +19,7 @@ from bothends.admin.metrics import DatabaseMetrics
 from bothends.app import load
 from bothends.errors import ConfigError
 from bothends.telemetry.metrics import text
+from bothends.wiring import status_hooks
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import SHOP, Cli
 from tests.docs.pages import ROOT
@@ -67,13 +68,13 @@ def receiver(project: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Receive
 class Watch:
     def __init__(self, receiver: Receiver) -> None:
         self.receiver, self.now, self.app = receiver, 0.0, load("shop")
-        self.alerts = Alerts(self.app, clock=lambda: self.now)
+        self.alerts = Alerts(self.app, status_hooks(), clock=lambda: self.now)
 
     def after(self, seconds: float, outbox: Any = None, **consumer: Any) -> list[str]:
         """What the receiver gets from a look so much later, with these numbers changed."""
         self.now += seconds
         with closing(Console(self.app)) as console:
-            numbers = status.read(console, None)
+            numbers = status.read(console, None, status_hooks())
         numbers["outboxes"][0].update(outbox or {})
         numbers["consumers"] = [one | consumer for one in numbers["consumers"]]
         self.receiver.got.clear()
@@ -153,7 +154,7 @@ def test_a_reading_that_fails_is_an_alert(watch: Watch, shelf: Shelf) -> None:
     shelf.sql("insert into {s}.consumers (name, group_name, service, topics) values ('a', 'a', 'a', 'no JSON')")
     for _ in range(2):
         watch.now += 60
-        watch.alerts.look(DatabaseMetrics(watch.app).numbers())
+        watch.alerts.look(DatabaseMetrics(watch.app, status_hooks()).numbers())
     assert 'bothends_alerts_firing{kind="unreachable",where="shop"} 1.0' in text(watch.alerts.gauges())
 
 

@@ -21,6 +21,7 @@ from bothends.errors import Blame, PublishError
 from bothends.stores import open_store
 from bothends.testing.conformance.bench import ManualRelay
 from bothends.testing.conformance.members import publish
+from bothends.wiring import status_hooks
 from bothends.worker import Worker
 from tests.cli.conftest import SHOP
 from tests.waiting import HANG_S, until
@@ -84,7 +85,7 @@ def handle(broker, *numbers):
 
 def findings():
     with console(None) as found:
-        return {one.kind: one.what for one in health.findings(status.read(found, None))}
+        return {one.kind: one.what for one in health.findings(status.read(found, None, status_hooks()), status_hooks())}
 
 
 def lag(bothends):

@@ -19,6 +19,7 @@ from bothends.admin.health import findings
 from bothends.core.start_markers import Call
 from bothends.stores.steps import run
 from bothends.system.processes import lives, this_process
+from bothends.wiring import status_hooks
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 from tests.cli.test_processes import Running
@@ -60,7 +61,7 @@ def test_status_counts_the_runs_and_health_names_a_long_one(bothends: Cli, shelf
     assert "7 runs in all: bothends running" in bothends.out
     assert "inventory: running  consumer=inventory.stock  source=orders  attempt=1" in bothends("trace", "m0")
     stock |= {"stalled_s": 500.0, "lag": 3}
-    [stalled] = [one for one in findings(numbers) if one.kind == "stalled"]
+    [stalled] = [one for one in findings(numbers, status_hooks()) if one.kind == "stalled"]
     assert "a handler has been running for 4" in stalled.what
     assert "`bothends running --consumer inventory.stock`" in stalled.fix
 

@@ -9,6 +9,7 @@ from bothends import app
 from bothends.admin import status
 from bothends.admin.console import Console
 from bothends.admin.health import findings
+from bothends.wiring import status_hooks
 from tests.cli.conftest import SHOP
 from tests.releases.listed import RELEASES
 from tests.releases.stored.record import load
@@ -57,9 +58,9 @@ def test_also_on_a_connection_that_is_kept(bothends):
     bothends("schema", "apply")
     bothends("topics", "create")
     with closing(Console(app.load("shop"))) as kept:
-        assert findings(status.read(kept, None)) == []
+        assert findings(status.read(kept, None, status_hooks()), status_hooks()) == []
         change("alter table bothends_delayed rename column deliver_at to due")
-        assert [finding.kind for finding in findings(status.read(kept, None))] == ["tables"]
+        assert [finding.kind for finding in findings(status.read(kept, None, status_hooks()), status_hooks())] == ["tables"]
 
 
 def test_tables_of_a_later_release_are_refused_only_if_they_say_so(bothends):

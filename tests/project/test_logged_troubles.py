@@ -10,11 +10,11 @@ LOGGING = ("worker", "relay", "brokers", "handling", "legacy", "verification", "
 FINDING = (
     "admin/failovers.py",
     "admin/health.py",
-    "admin/missing.py",
     "admin/status.py",
     "admin/troubles.py",
     "stores/refusals.py",
     "stores/troubles.py",
+    "verification/missing_events.py",
     "worker/stall_detector.py",
 )
 

@@ -13,6 +13,7 @@ import pytest
 
 from bothends import ConfigError, DuplicateEventId, InvalidEvent, Service, cli, event
 from bothends.admin.health import of_outbox
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.metrics import gauges
 from bothends.admin.outlook import totals
 from bothends.admin.status import outbox_status
@@ -155,7 +156,7 @@ def test_what_waits_for_debezium_is_not_shown_as_nothing(
     numbers = {"outboxes": [status(database)], "consumers": []}
     assert (numbers["outboxes"][0]["drain_s"], totals(numbers)["waiting"]) == (None, 2)
     no_console: Any = None  # only consumers need one
-    shown = {metric for metric, *_ in gauges(no_console, numbers)}
+    shown = {metric for metric, *_ in gauges(no_console, numbers, StatusHooks())}
     assert "outbox_troubles" in shown
     assert not shown & {"outbox_pending", "outbox_oldest_age_seconds", "outbox_drain_seconds"}
     card = _templates().from_string("{% import 'parts.html' as ui %}{{ ui.outbox(one) }}").render(one=numbers["outboxes"][0])

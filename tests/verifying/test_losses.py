@@ -239,7 +239,7 @@ def test_an_application_that_only_consumes_is_told_of_its_queue_for_manifests(en
 
 
 def test_a_consumer_to_which_no_manifest_has_ever_come_is_a_finding(ends, monkeypatch):
-    monkeypatch.setattr("bothends.admin.missing.SILENT_S", 1.0)
+    monkeypatch.setattr("bothends.verification.missing_events.SILENT_S", 1.0)
     ends.lose_manifests.update(range(100_000))
     ends.start()
     ends.add("a1")
@@ -251,7 +251,7 @@ def test_events_that_are_lost_with_the_last_manifests_come_by_the_command_of_the
     ends.start()
     ends.add("a1")
     ends.compared()
-    monkeypatch.setattr("bothends.admin.missing.SILENT_S", 1.0)
+    monkeypatch.setattr("bothends.verification.missing_events.SILENT_S", 1.0)
     ends.lose_manifests.update(range(100_000))
     ends.add("b1", lost=True)
     ends.published()

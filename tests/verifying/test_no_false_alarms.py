@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry, RetryAfter, event, upcast
-from bothends.admin import missing
 from bothends.brokers.queue.memory import MemoryQueue, MemoryServer
+from bothends.verification import missing_events
 from bothends.worker.queue_prefetch import Demand
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
@@ -216,7 +216,7 @@ def test_silence_is_a_finding_only_while_a_worker_listens(ends, monkeypatch):
     ends.stop()
     ends.sql("update {s}.sources set quiet_since = quiet_since - 86400, checked_at = checked_at - 86400")
     ends.start("stock")
-    until(lambda: ends.verified()["checked_age_s"] < missing.SILENT_S)
+    until(lambda: ends.verified()["checked_age_s"] < missing_events.SILENT_S)
     assert "not_verified" not in ends.findings()
     ends.sql("update {s}.sources set quiet_since = quiet_since - 601")
     until(lambda: "no manifest of shop" in ends.findings().get("not_verified", {}).get("what", ""))

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
-from bothends.admin import missing
 from bothends.admin.health import HealthFinding, findings
+from bothends.admin.hooks import Problem, StatusHooks
 from bothends.admin.webhook import Webhook
 from bothends.app import App
 from bothends.config.settings import Settings
@@ -51,8 +51,11 @@ class Alerts:
     Raises ConfigError for an ``alert_webhook_url`` that cannot work.
     """
 
-    def __init__(self, app: App, service: str | None = None, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, app: App, hooks: StatusHooks, service: str | None = None, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._app = app
+        self._hooks = hooks
         self._clock = clock
         self._services = [app.settings[one.name] for one in app.chosen(service)]
         self._webhooks = {url: Webhook(url) for one in self._services if (url := one.alert_webhook_url)}
@@ -104,7 +107,7 @@ class Alerts:
         )
 
     def _found(self, numbers: Mapping[str, Any]) -> Iterator[_Alert]:
-        for finding in findings(numbers):
+        for finding in findings(numbers, self._hooks):
             settings = self._settings(finding.where)
             if finding.kind in _OF_SOURCES:
                 continue
@@ -117,7 +120,7 @@ class Alerts:
             yield from () if "error" in outbox else _of_outbox(outbox, self._settings(outbox["name"]))
         for consumer in numbers["consumers"]:
             yield from _of_consumer(consumer, self._settings(consumer["consumer"]))
-            yield from _of_sources(consumer, self._settings(consumer["consumer"]))
+            yield from _of_sources(consumer, self._hooks.problems(consumer), self._settings(consumer["consumer"]))
 
     def _tell(self, alert: _Alert, state: str, since_s: float) -> None:
         one = alert.finding
@@ -173,18 +176,17 @@ def _of_consumer(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]
         yield _Alert(HealthFinding(name, what, fix, "slow_drain", None, *whose), after_s)
 
 
-def _of_sources(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
+def _of_sources(one: Mapping[str, Any], problems: list[Problem], settings: Settings) -> Iterator[_Alert]:
     """Missing events fire at once, since the worker has waited for them already. A manifest may only have been overtaken."""
     name = one["consumer"]
-    for source in one["verified"]:
-        for what, fix, kind, since_s in missing.problems({**one, "verified": [source]}):
-            plain = fix == inert(fix).translate(_PLAIN)  # ids are in it, and a command that was made harmless would not work
-            do = fix if plain else f"`bothends missing list --consumer {name}` has the details"
-            yield _Alert(
-                HealthFinding(name, what, do, kind, since_s, one["owner"], one["runbook"] or ""),
-                0 if kind == "events_missing" else settings.alert_after_s,
-                f"{source['topic']}/{source['source']}",
-            )
+    for what, fix, kind, since_s, subject in problems:
+        plain = fix == inert(fix).translate(_PLAIN)  # ids are in it, and a command that was made harmless would not work
+        do = fix if plain else f"`bothends missing list --consumer {name}` has the details"
+        yield _Alert(
+            HealthFinding(name, what, do, kind, since_s, one["owner"], one["runbook"] or ""),
+            0 if kind == "events_missing" else settings.alert_after_s,
+            subject,
+        )
 
 
 def _slow(waiting: int | None, drain_s: float | None, settings: Settings) -> str:

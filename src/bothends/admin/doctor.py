@@ -6,11 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from inspect import signature
-from typing import NamedTuple
 
-from bothends.admin import connections, missing, queues
+from bothends.admin import connections, queues
 from bothends.admin.console import Console, Database
-from bothends.admin.topics import in_use, known_events, needs_broker
+from bothends.admin.topics import in_use, needs_broker
 from bothends.app import App
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
@@ -20,60 +19,18 @@ from bothends.core.error_texts import text_of
 from bothends.core.risks import Risk
 from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.events import queue_of
-from bothends.jobs import JobRun
 from bothends.registry import Registry
 from bothends.repairs.purge import keep_of
 from bothends.service import Consumer, Service
 from bothends.service.handlers import TASK_TIMEOUT_S
-from bothends.service.verifiable import manifest_topics
 from bothends.stores import drift, schema
 from bothends.stores.faults import fault_of, sqlstate_of
 from bothends.stores.operations import dead_letter_counts
 from bothends.versions import chain, check_upcasters
 
-__all__ = ["Advice", "advise", "examine"]
+__all__ = ["Examined", "examine", "risks_at"]
 
 Examined = dict[str, list[Risk]]
-_LOSSES = frozenset(
-    {
-        "asynchronous-standby",
-        "compaction",
-        "dropped",
-        "durability",
-        "eviction",
-        "expiration",
-        "fsync",
-        "full-page-writes",
-        "hidden-retention",
-        "message_expiry",
-        "min-insync-replicas",
-        "persistence",
-        "producer-clock",
-        "queue_limit",
-        "queue_size",
-        "replicas",
-        "retention",
-        "retention-bytes",
-        "servicebus-auto-delete",
-        "servicebus-dead-letters",
-        "servicebus-express",
-        "session_expiry",
-        "sqs-kms-key",
-        "sqs-message-size",
-        "sqs-queue-policy",
-        "synchronous-commit",
-        "unclean-election",
-    }
-)
-"""The rules by which a broker, a topic or a queue can lose what was confirmed."""
-
-
-class Advice(NamedTuple):
-    """A way to live with risks that stay. It fails no run."""
-
-    rule: str
-    what: str
-    fix: str
 
 
 def examine(console: Console, service: str | None, outage_s: float) -> Examined:
@@ -91,13 +48,13 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     brokers: dict[str, Broker] = {}
     for one in app.chosen(service):
         settings = app.settings[one.name]
-        with _about(found, f"database {mask(settings.database_url or f'of {one.name}')}") as risks:
+        with risks_at(found, f"database {mask(settings.database_url or f'of {one.name}')}") as risks:
             risks += _of_database(database := console.database(one, any_shape=True))
             if all(risk.rule != "schema-version" for risk in risks):
                 together = [its for its in app.declared(None) if _database_of(app, its.service) == _database_of(app, one)]
                 risks += connections.risks(database, together, settings.connections)
         if settings.broker_url or needs_broker(one):
-            with _about(found, f"broker {mask(settings.broker_url or f'of {one.name}')}") as risks:
+            with risks_at(found, f"broker {mask(settings.broker_url or f'of {one.name}')}") as risks:
                 broker = console.answering_broker(one)
                 risks += broker.risks()
                 brokers[one.name] = broker
@@ -108,16 +65,16 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     # An outbox that cannot be read was reported above.
     for one, topic, use in in_use(console, service, lambda _: None):
         if use.needed and one.name in brokers:
-            with _about(found, f"topic {topic}") as risks:
+            with risks_at(found, f"topic {topic}") as risks:
                 if not use.may_be_missing or brokers[one.name].topic(topic).state != "missing":
                     risks += _of_topic(brokers[one.name], topic, outage_s)
             needed.setdefault(brokers[one.name], []).append(topic)
     for broker, topics in needed.items():
         if (risks_of_needing := getattr(broker, "risks_of_needing", None)) is not None:  # Event Hubs allows few topics
-            with _about(found, f"broker {mask(broker.url)}") as risks:
+            with risks_at(found, f"broker {mask(broker.url)}") as risks:
                 risks += risks_of_needing(topics)
     for consumer in app.declared(service):
-        with _about(found, f"consumer {app.full_name(consumer)}") as risks:
+        with risks_at(found, f"consumer {app.full_name(consumer)}") as risks:
             risks += _of_consumer(consumer, brokers.get(consumer.service.name))
             risks += _of_stops(consumer, app.settings[consumer.service.name].stop_timeout_s)
             if (its := brokers.get(consumer.service.name)) is not None:
@@ -126,62 +83,8 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
     return {where: list(dict.fromkeys(risks)) for where, risks in found.items()}
 
 
-def advise(console: Console, service: str | None, examined: Examined) -> list[Advice]:
-    """Recommends ``outbox_keep``, once, if a broker can lose events that are not kept."""
-    rules = sorted(
-        {
-            risk.rule
-            for where, risks in examined.items()
-            if where.startswith(("broker ", "topic ", "consumer "))
-            for risk in risks
-        }
-        & _LOSSES
-    )
-    if not rules:
-        return []
-    whom = ", ".join(one.name for one in console.app.chosen(service) if _could_keep(one) and _publishes(console.app, one))
-    if not whom and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
-        return []
-    return [
-        Advice(
-            "outbox-keep",
-            f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
-            f"add outbox_keep=timedelta(days=7) to the Service {f'of {whom}' if whom else 'that publishes them'}, and run "
-            "`bothends topics create`: consumers then name each lost event, and you can send it again",
-        )
-    ]
-
-
-def _could_keep(service: Service) -> bool:
-    return service.outbox_keep is None and not service.debezium
-
-
-def _publishes(app: App, service: Service) -> bool:
-    """Returns False if the code does not show it: the service may still add the events that it handles. Services of
-    one module know the same events, which then count for those that keep events or have no consumer."""
-    others = {event.type for one in app.services if one.outbox_keep or not one.consumers for event in known_events(one)}
-    known = {event.type for event in known_events(service) if event.cls is not JobRun}
-    handled = {
-        event.type
-        for consumer in service.consumers.values()
-        for handler in consumer.handlers.values()
-        for event in chain(handler.event, "up")
-    }
-    return not service.consumers or bool(known - handled - others)
-
-
-def _lacks_manifests(console: Console, service: str | None) -> bool:
-    """Returns whether a consumer could verify its events, and none is known to get manifests."""
-    if not any(map(manifest_topics, console.app.declared(service))):
-        return False
-    verified = []
-    with _about({}, ""):  # `examine` has reported a database that cannot be read
-        verified = missing.overview(console, None, service, 0)["verified"]
-    return not verified
-
-
 @contextmanager
-def _about(found: Examined, where: str) -> Iterator[list[Risk]]:
+def risks_at(found: Examined, where: str) -> Iterator[list[Risk]]:
     """Yields the list of risks for ``where``. An error of the block becomes one of them."""
     risks = found.setdefault(where, [])
     try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Self
 
-from bothends.admin import missing
+from bothends.admin.hooks import Problem, StatusHooks
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
 from bothends.core.schedule import LATE_S
@@ -75,13 +75,13 @@ class HealthFinding(_Finding):
         return super().__new__(cls, where, what, hint(fix), *rest, **named)
 
 
-def findings(numbers: Mapping[str, Any]) -> list[HealthFinding]:
+def findings(numbers: Mapping[str, Any], hooks: StatusHooks) -> list[HealthFinding]:
     """Returns the findings about everything that ``status.read`` has read."""
     found = []
     for outbox in numbers["outboxes"]:
         found += of_outbox(f"outbox {outbox['name']}", outbox) if "error" not in outbox else []
     for consumer in numbers["consumers"]:
-        found += of_consumer(consumer)
+        found += of_consumer(consumer, hooks.problems(consumer))
     return found + [HealthFinding(**one) for one in (*numbers.get("left_behind", ()), *numbers["unknown"])]
 
 
@@ -250,8 +250,8 @@ def _slot(name: str, slot: Mapping[str, Any], relays: Sequence[Mapping[str, Any]
     return []
 
 
-def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
-    """Returns the findings about one consumer."""
+def of_consumer(status: Mapping[str, Any], problems: Sequence[Problem] = ()) -> list[HealthFinding]:
+    """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
     found = []
     waiting = (status["lag"] or 0) + (0 if status["held_keys"] == status["parked_keys"] else status["parked"])
@@ -341,7 +341,7 @@ def of_consumer(status: Mapping[str, Any]) -> list[HealthFinding]:
                 status["key_ages_s"].get("schema"),
             )
         )
-    found += [HealthFinding(name, *one) for one in missing.problems(status)]
+    found += [HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in problems]
     found += _stalled(name, status) + _misspelt(name, status) + _duplicates(name, status["hours"])
     if status["parked_full"]:
         found.append(

@@ -11,9 +11,10 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Any
 
-from bothends.admin import missing, status
+from bothends.admin import status
 from bothends.admin.console import Console
 from bothends.admin.health import unreachable
+from bothends.admin.hooks import StatusHooks
 from bothends.app import App
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
@@ -39,8 +40,11 @@ _log = logs.get("metrics")
 class DatabaseMetrics:
     """Reads an application's gauges for any number of threads, but one reading at a time, and only when asked."""
 
-    def __init__(self, app: App, service: str | None = None, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, app: App, hooks: StatusHooks, service: str | None = None, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._app = app
+        self._hooks = hooks
         self._service = service
         self._clock = clock
         self._down: Values = {("database_up", one.name): [0] for one in app.chosen(service)}
@@ -76,8 +80,8 @@ class DatabaseMetrics:
     def _read(self) -> None:
         try:
             with closing(Console(self._app)) as console:
-                numbers = status.read(console, self._service)
-                self._values = gauges(console, numbers)
+                numbers = status.read(console, self._service, self._hooks)
+                self._values = gauges(console, numbers, self._hooks)
                 self._numbers = numbers
             if numbers["problems"]:
                 _log.warning("metrics_incomplete", problems=numbers["problems"])
@@ -87,7 +91,7 @@ class DatabaseMetrics:
         self._read_at = self._clock()
 
 
-def gauges(console: Console, numbers: Mapping[str, Any]) -> Values:
+def gauges(console: Console, numbers: Mapping[str, Any], hooks: StatusHooks) -> Values:
     """Returns the gauges for what ``status.read`` has read. An unknown number is left out, since 0 would mean all is well."""
     found: dict[Series, float] = {}
     for outbox in numbers["outboxes"]:
@@ -102,7 +106,7 @@ def gauges(console: Console, numbers: Mapping[str, Any]) -> Values:
             else next(one for one in console.app.services if name.startswith(console.prefix(one)))
         )
         more = database.ask(_more(database.store.admin, consumer["group"], declared.timeout_s if declared is not None else 0.0))
-        found |= _of_consumer(consumer | more)
+        found |= _of_consumer(consumer | more, hooks)
     return {series: [float(value)] for series, value in found.items()}
 
 
@@ -127,7 +131,7 @@ def _of_outbox(outbox: Mapping[str, Any]) -> dict[Series, float]:
     return {**topics, **{(metric, outbox["name"]): value for metric, value in plain.items()}}
 
 
-def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
+def _of_consumer(one: Mapping[str, Any], hooks: StatusHooks) -> dict[Series, float]:
     name = one["consumer"]
     job = one.get("job")
     plain = {
@@ -143,7 +147,7 @@ def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
         "dead_letters_on_hold": one["dead_on_hold"],
         "dead_letter_oldest_age_seconds": one["oldest_dead_age_s"] or 0,
     }
-    plain |= _of_verification(one)
+    plain |= hooks.gauges(one)
     if job is not None:
         plain["job_late_seconds"] = job["late_s"]
         # A job's plan begins at its first start, so one that has never been started needs a worker too.
@@ -160,20 +164,6 @@ def _of_consumer(one: Mapping[str, Any]) -> dict[Series, float]:
     for reason, count in {"handler_error": 0, **one["dead_by_reason"]}.items():
         found["dead_letters", name, reason] = count
     return found
-
-
-def _of_verification(one: Mapping[str, Any]) -> dict[str, float]:
-    """Without manifests it is unknown whether events are missing. A source that has ended, and is whole, does not age."""
-    sources = one["verified"]
-    if not sources:
-        return {"consumer_verified": 0} if one["topics"] else {}
-    ages_s = [source["age_s"] for source in sources if not source["ended"] or source["missing"] or source["manifests_missing"]]
-    return {
-        "consumer_verified": not one["not_verified"] and not all(source["ended"] for source in sources),
-        "events_missing": sum(source["missing"] for source in sources),
-        "manifests_missing": sum(source["manifests_missing"] for source in sources),
-        "verification_stalled": sum(kind == "not_verified" for _, _, kind, _ in missing.problems(one)),
-    } | ({"verified_age_seconds": max(ages_s)} if ages_s else {})
 
 
 def _work(one: Mapping[str, Any], waiting: int, shares: int) -> dict[str, int]:

@@ -13,10 +13,11 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from bothends.admin import bands, causes, failovers, missing, queues, running, troubles, warnings
+from bothends.admin import bands, causes, failovers, queues, running, troubles, warnings
 from bothends.admin.console import Console, Database, WrongTables
 from bothends.admin.consumers import last_pause
 from bothends.admin.health import HealthFinding, unreachable
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.jobs import job_status
 from bothends.admin.left_behind import left_behind
 from bothends.brokers.contract import Broker, Lag
@@ -27,8 +28,6 @@ from bothends.core.capped_counts import at_least, with_capped
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.events import queue_of
 from bothends.service import Consumer, Service
-from bothends.service.verifiable import cannot_verify
-from bothends.stores import kept_events
 from bothends.stores.common.debezium import debezium_status
 from bothends.stores.consumers import (
     SEEN_MAX,
@@ -53,7 +52,7 @@ _LOOKED_MAX = 3
 _TABLES_FIX = "`bothends schema status` shows the details"
 
 
-def read(console: Console, service: str | None) -> dict[str, Any]:
+def read(console: Console, service: str | None, hooks: StatusHooks) -> dict[str, Any]:
     """Returns ``outboxes``, ``consumers``, ``abandoned`` groups, what is ``left_behind``, ``warnings``, and what is ``unread``.
     Consumers that only ``inbox.add`` has used are ``loops``: they have neither lag nor workers."""
     app = console.app
@@ -77,7 +76,7 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
                 namesakes, strangers = _left_in(console, database, service)
                 left = left + namesakes
                 warned = warned + strangers
-            mine = _consumers_of(console, one, database)
+            mine = _consumers_of(console, one, database, hooks)
             loops += database.ask(_loops(admin, one.name))
             ours = {name: app.full_name(c) for c in app.declared(one.name) for name in console.names(c)}
             places = {**ours, one.name: one.name} | ({OUTBOX: f"outbox {one.name}"} if outbox else {})
@@ -120,7 +119,8 @@ def read(console: Console, service: str | None) -> dict[str, Any]:
                     _add_bands(consumer, declared, database, broker, unknown)
         consumers += mine
         databases |= {consumer["consumer"]: database for consumer in mine}
-    _add_unheard(console, consumers, databases, read_from, unknown)
+    placed = [(consumer, databases[consumer["consumer"]]) for consumer in consumers]
+    unknown += [unreachable(where, what) for where, what in hooks.add_troubles(console, placed, read_from).items()]
     names = {name for consumer in app.declared() for name in console.names(consumer)}
     names |= {consumer["group"] for consumer in consumers if consumer["consumer"] in names}
     names |= set(map(group_for, names))
@@ -146,7 +146,7 @@ def _left_in(console: Console, database: Database, service: str | None) -> tuple
     return database.ask(left_behind(database.store.admin, others, console.started(database, service))) if others else ([], [])
 
 
-def _consumers_of(console: Console, service: Service, database: Database) -> list[dict[str, Any]]:
+def _consumers_of(console: Console, service: Service, database: Database, hooks: StatusHooks) -> list[dict[str, Any]]:
     """Returns the numbers of the service's consumers and jobs: those that have run, even if they have left the code since, and
     those that have never started."""
     admin = database.store.admin
@@ -168,7 +168,9 @@ def _consumers_of(console: Console, service: Service, database: Database) -> lis
             # The row has the topics of the worker that started last, which may have been one of an earlier release.
             read = database.ask(consumer_counts.topics_ever_read(admin, row["group"])) if row["topics"] else others
             row["topics"] += [topic for topic in others if topic in read]
-        _add_verification(row, database, declared, has_positions=console.has_positions(service))
+        has_effects = declared is not None and any(handler.effects for handler in declared.handlers.values())
+        row |= {"verified": [], "not_verified": [], "has_effects": has_effects}
+        hooks.add_numbers(row, database, declared, has_positions=console.has_positions(service))
     running.add_to_status(console, database, dict(own), [row for row, _ in found])
     return [row for row, _ in found]
 
@@ -207,44 +209,6 @@ def _add_bands(
             consumer["troubles"] += [one._asdict() for one in starving]
     except BothendsError as error:
         unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
-
-
-def _add_verification(consumer: dict[str, Any], database: Database, declared: Consumer | None, *, has_positions: bool) -> None:
-    """Adds up to when the consumer's events are verified. A topic that was made anew is no finding once none is missing."""
-    consumer |= {"verified": [], "not_verified": ["all events: it has never run"] if consumer["topics"] else []}
-    if consumer["worker_seen_age_s"] is not None and consumer["topics"]:
-        consumer |= database.ask(missing.verification(database.store.admin, consumer["consumer"], consumer["topics"], declared))
-    for one in consumer["verified"]:
-        one["overdue"] = not has_positions
-    consumer["has_effects"] = declared is not None and any(handler.effects for handler in declared.handlers.values())
-
-    def repaired(lost: dict[str, str]) -> bool:
-        spans = [(one["since"], one["until"]) for one in consumer["verified"] if one["topic"] == lost["topic"]]
-        return bool(spans) and not consumer["not_verified"] and all(since < lost["at"] < until for since, until in spans)
-
-    consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not repaired(lost)]
-
-
-def _add_unheard(
-    console: Console,
-    consumers: list[dict[str, Any]],
-    databases: dict[str, Database],
-    outboxes: list[Database],
-    unknown: list[HealthFinding],
-) -> None:
-    """Only where producer and consumer are in one application is it known that manifests are due."""
-    if all(one.outbox_keep is None for one in console.app.services):
-        return
-    try:
-        sent = [topic for database in outboxes for topic in database.ask(kept_events.topics(database.store.admin))]
-        for consumer in consumers:
-            declared, database = console.declared(consumer["consumer"]), databases[consumer["consumer"]]
-            if declared is not None and not cannot_verify(declared):
-                consumer["troubles"] += [
-                    one._asdict() for one in database.ask(missing.unheard(database.store.admin, consumer, sent))
-                ]
-    except BothendsError as error:
-        unknown.append(unreachable("manifests", str(error)))
 
 
 def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:

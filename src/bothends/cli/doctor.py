@@ -9,12 +9,13 @@ from typing import Annotated
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.doctor import advise, examine
+from bothends.admin.doctor import examine
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import WrongUse, as_json, copyable, duration, paint, say
 from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.capacity import drain_s
 from bothends.core.display import amount, size
+from bothends.verification.advice import advise
 
 __all__ = ["doctor", "plan"]
 

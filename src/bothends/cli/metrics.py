@@ -18,6 +18,7 @@ from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, note
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import OF_DATABASES, text
+from bothends.wiring import status_hooks
 
 __all__ = ["metrics"]
 
@@ -38,8 +39,8 @@ def metrics(
         if port is not None:
             _serve(found.app, service, port)
             return
-        numbers = read(found, service)
-        values = gauges(found, numbers)
+        numbers = read(found, service, status_hooks())
+        values = gauges(found, numbers, status_hooks())
     for problem in numbers["problems"]:
         note(problem)
     if json:
@@ -67,8 +68,8 @@ def _serve(app: App, service: str | None, port: int) -> None:
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
-    figures = DatabaseMetrics(app, service)
-    alerts = Alerts(app, service)
+    figures = DatabaseMetrics(app, status_hooks(), service)
+    alerts = Alerts(app, status_hooks(), service)
     with serving(settings.metrics_host, port, lambda: figures.text() + text(alerts.gauges())):
         while not stop.is_set():
             alerts.look(figures.numbers())

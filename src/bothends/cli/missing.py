@@ -7,11 +7,11 @@ from typing import Annotated, Any
 
 import typer
 
-from bothends.admin import missing as operations
 from bothends.admin.console import actor, console
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, echo, for_names, say, table, with_app
 from bothends.core.display import amount
+from bothends.verification import missing_events
 
 __all__ = ["app"]
 
@@ -28,7 +28,7 @@ def list_(
 ) -> None:
     """List the events that a broker has confirmed and a consumer has not received, with the commands that send them again."""
     with console(app_) as found:
-        report: dict[str, Any] = operations.overview(found, consumer, service, limit)
+        report: dict[str, Any] = missing_events.overview(found, consumer, service, limit)
         sources = {one.source for one in found.app.chosen(None)}
     if json:
         as_json(report)
@@ -64,7 +64,7 @@ def dismiss_(
         service, name = found.consumer(consumer)
         database = found.database(service)
         ask(f"Give up what {name} is missing? It will not be reported again.", yes)
-        counts = database.transact(partial(operations.dismiss, database.store.admin, name, actor(by, reason)))
+        counts = database.transact(partial(missing_events.dismiss, database.store.admin, name, actor(by, reason)))
     if json:
         as_json({"consumer": name, **counts})
     else:

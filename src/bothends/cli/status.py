@@ -19,6 +19,7 @@ from bothends.cli.running import print_long_runs
 from bothends.config.resolving import app_name, shown, unknown_variables
 from bothends.core.display import amount, size
 from bothends.deprecated import json_fields
+from bothends.wiring import status_hooks
 
 __all__ = ["config", "health", "status"]
 
@@ -34,7 +35,7 @@ def status(
     """Show how many events wait and how old they are, how far consumers are behind, what runs for long, what is parked and
     dead, and when the backlog will be done."""
     with console(app or app_option) as found:
-        numbers, keeps = read(found, service), any(one.outbox_keep is not None for one in found.app.services)
+        numbers, keeps = read(found, service, status_hooks()), any(one.outbox_keep is not None for one in found.app.services)
     if json:
         as_json(json_fields.of_status(numbers))
         return
@@ -209,12 +210,12 @@ def health(
 ) -> None:
     """Show problems that need attention now, each with its fix. Exit 1 if there is one."""
     with console(app or app_option) as found:
-        numbers = read(found, service)
+        numbers = read(found, service, status_hooks())
         unreachable = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
         sources = {one.source for one in found.app.chosen(None)}
         problems = [
             one._replace(fix=copyable(one.fix, app or app_option, sources))
-            for one in findings(numbers) + command_findings(found, service, unreachable)
+            for one in findings(numbers, status_hooks()) + command_findings(found, service, unreachable)
         ]
     if json:
         as_json({"ok": not problems, "findings": [problem._asdict() for problem in problems], "warnings": numbers["warnings"]})

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from bothends.admin import causes, consumers, keys, missing, outbox
+from bothends.admin import causes, consumers, keys, outbox
 from bothends.core.display import amount, parse
 from bothends.errors import ConfigError
 from bothends.repairs import dead_letters, redrive_jobs
@@ -16,6 +16,7 @@ from bothends.repairs.redrive import decision
 from bothends.repairs.redrive import redrive as redrive_letter
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
+from bothends.verification import missing_events
 from bothends.web import inputs, views
 from bothends.web import resend as resending
 from bothends.web.backend import Visit
@@ -235,10 +236,10 @@ def dismiss(visit: Visit, asked: inputs.Dismiss) -> Done:
 
     def if_as_seen() -> Steps[Done]:
         row = yield from consumer_row(admin, name)
-        now = yield from missing.verification(admin, name, row.topics, visit.console.declared(name))
+        now = yield from missing_events.verification(admin, name, row.topics, visit.console.declared(name))
         if asked.version and asked.version != views.missing_version(now["verified"]):
             return Done(f"What {name} misses {_CHANGED}", "/missing", False)
-        counts = yield from missing.dismiss(admin, name, visit.actor(asked.reason))
+        counts = yield from missing_events.dismiss(admin, name, visit.actor(asked.reason))
         return Done(
             f"Dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
             f"{amount(counts['silent_sources'], 'silent source')}.",

@@ -26,6 +26,7 @@ from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import owners
 from bothends.repairs.errors import NotThere
 from bothends.web.access import User
+from bothends.wiring import status_hooks
 
 __all__ = ["Backend", "Visit", "missing_of"]
 
@@ -42,7 +43,7 @@ class Backend:
     def __init__(self, load: Callable[[], App], clock: Callable[[], float] = time.monotonic) -> None:
         self._app = app = cache(load)
         self._clock = clock
-        self.metrics = cache(lambda: DatabaseMetrics(app()))
+        self.metrics = cache(lambda: DatabaseMetrics(app(), status_hooks()))
         self._threads = ThreadPoolExecutor(THREADS, "bothends-web")
         self._room = threading.Semaphore(_WAITING_MAX)
         self._idle: deque[Console] = deque()
@@ -85,14 +86,14 @@ class Backend:
             return self._read[2]
 
     def _status(self, console: Console) -> dict[str, Any]:
-        numbers = status.read(console, None)
+        numbers = status.read(console, None, status_hooks())
         away = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
         self._history.add(self._clock(), numbers)
         for consumer in numbers["consumers"]:
             consumer["lag_per_s"] = self._history.growth_per_s("lag", consumer["consumer"])
         totals = outlook.totals(numbers)
         return numbers | {
-            "findings": [one._asdict() for one in findings(numbers) + command_findings(console, None, away)],
+            "findings": [one._asdict() for one in findings(numbers, status_hooks()) + command_findings(console, None, away)],
             "forecasts": [one._asdict() for one in outlook.forecasts(console, numbers, self._history)],
             "totals": totals | {"missing": None if away else missing_of(numbers["consumers"])},
             "curves": {name: self._history.curve(name) for name in totals},

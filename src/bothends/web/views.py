@@ -9,7 +9,6 @@ from typing import Any
 
 from bothends.admin import causes as admin_causes
 from bothends.admin import keys as admin_keys
-from bothends.admin import missing as admin_missing
 from bothends.admin import outbox as admin_outbox
 from bothends.admin import trace
 from bothends.admin.console import Database
@@ -23,6 +22,7 @@ from bothends.repairs import dead_letters, redrive_jobs
 from bothends.repairs.audit import audit_rows
 from bothends.repairs.errors import NotThere, TooSlow
 from bothends.repairs.redrive import sorting
+from bothends.verification import missing_events
 from bothends.web import inputs, resend
 from bothends.web.backend import Visit, missing_of
 from bothends.web.bodies import body_of, editable
@@ -321,7 +321,7 @@ def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
     events: list[Data] = []
     if count := missing_of([row]):
         database, name = visit.consumer(row["consumer"])
-        events = database.ask(admin_missing.events(database.store.admin, name, limit))
+        events = database.ask(missing_events.events(database.store.admin, name, limit))
     verified = [
         one | {"fix": one["repair"] and resend.repair(visit.console.app, one["source"], one["repair"])}
         for one in row["verified"]
@@ -331,7 +331,7 @@ def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
         "events": events,
         "verified": verified,
         "version": missing_version(verified),
-        "findings": [{"what": what, "fix": fix, "kind": kind} for what, fix, kind, _ in admin_missing.problems(row)],
+        "findings": [{"what": one.what, "fix": one.fix, "kind": one.kind} for one in missing_events.problems(row)],
     }
 
 

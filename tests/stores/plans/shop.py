@@ -83,6 +83,7 @@ class Shop:
     """The consumers ``full`` and ``empty`` get the same events. The rows that fill the tables belong to the first."""
 
     def __init__(self, monkeypatch, database, broker):
+        monkeypatch.setattr("bothends.verification.missing_events._RECENT_MAX", COUNTED)
         for name, value in _SHORT.items():
             monkeypatch.setattr(f"bothends.{name}", value)
         for module in [module for name, module in sys.modules.items() if name.startswith("bothends.admin.")]:

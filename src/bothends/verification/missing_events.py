@@ -9,6 +9,7 @@ from operator import itemgetter
 from typing import Any
 
 from bothends.admin.console import Console
+from bothends.admin.hooks import Problem
 from bothends.codecs import manifests
 from bothends.core.display import amount
 from bothends.core.gaps import text_of
@@ -143,12 +144,13 @@ def unheard(admin: AdminSteps, consumer: Mapping[str, Any], sent: Iterable[KeptT
     ]
 
 
-def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | None]]:
-    """Returns what, fix, kind and age of each finding about one consumer's ``verified``."""
+def problems(status: Mapping[str, Any]) -> list[Problem]:
+    """Returns the problems in one consumer's ``verified``."""
     name = status["consumer"]
-    found = list[tuple[str, str, str, float | None]]()
+    found = list[Problem]()
     for one in status.get("verified", ()):
         of = f"of {one['source']} in topic {one['topic']}"
+        subject = f"{one['topic']}/{one['source']}"
         there = f"where {one['source']} runs"
         if one["missing"]:
             state = "overdue" if one["overdue"] else "lost"  # a queue cannot prove that a message will never come
@@ -160,21 +162,23 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
                     f"when all else is repaired, `bothends missing dismiss {name}` gives them up"
                 )
             found.append(
-                (
+                Problem(
                     f"{amount(one['missing'], 'event')} {of} {'is' if one['missing'] == 1 else 'are'} {state}, the first "
                     f"published at {one['missing_since']}{once}",
                     f"{repair}; `bothends missing list --consumer {name}` names them",
                     "events_missing",
                     one["missing_age_s"],
+                    subject,
                 )
             )
         if one["manifests_missing"]:
             found.append(
-                (
+                Problem(
                     f"{amount(one['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
                     f"{there}: `{one['repair']}`",
                     "manifests_missing",
                     one["age_s"],
+                    subject,
                 )
             )
         if one["ended"] or not status["worker_alive"]:
@@ -185,20 +189,22 @@ def problems(status: Mapping[str, Any]) -> list[tuple[str, str, str, float | Non
         )
         if one["silent_s"] > SILENT_S:
             found.append(
-                (
+                Problem(
                     f"no manifest {of} has come for {one['silent_s'] / 60:.0f} min, so its events may be lost too",
                     f"see `bothends health` {there}; {otherwise}",
                     "not_verified",
                     one["silent_s"],
+                    subject,
                 )
             )
         elif one["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
             found.append(
-                (
+                Problem(
                     f"no worker has compared the events {of} for {one['checked_age_s'] / 60:.0f} min",
                     f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}",
                     "not_verified",
                     one["checked_age_s"],
+                    subject,
                 )
             )
     return found

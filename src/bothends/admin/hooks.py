@@ -1,0 +1,49 @@
+"""Defines where a feature adds to the status, and to the findings, alerts and gauges that follow from it.
+
+Whatever reads or judges a whole status requires these hooks as an argument: without a feature's findings, ``health`` would be
+green by mistake. ``wiring.status_hooks`` returns those of the package.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from bothends.admin.console import Console, Database
+from bothends.service import Consumer
+
+__all__ = ["Problem", "StatusHooks"]
+
+
+class Problem(NamedTuple):
+    """What a feature finds about one of a consumer's sources."""
+
+    what: str
+    fix: str
+    kind: str
+    since_s: float | None
+    subject: str
+    """Tells the alert from others of this consumer and kind."""
+
+
+class StatusHooks:
+    """Adds nothing; a feature overrides the hooks. They have no state, and any thread may call them."""
+
+    def add_numbers(
+        self, consumer: dict[str, Any], database: Database, declared: Consumer | None, *, has_positions: bool
+    ) -> None:
+        """Fills in ``verified`` and ``not_verified``, and may remove from ``topics_lost``. Raises as ``Database.ask`` does."""
+
+    def add_troubles(
+        self, console: Console, consumers: Sequence[tuple[dict[str, Any], Database]], outboxes: Sequence[Database]
+    ) -> dict[str, str]:
+        """Adds the ``troubles`` of consumers that show only beside the outboxes. Returns, by place, what could not be read."""
+        return {}
+
+    def problems(self, consumer: Mapping[str, Any]) -> list[Problem]:
+        """Returns the problems in what ``add_numbers`` has added."""
+        return []
+
+    def gauges(self, consumer: Mapping[str, Any]) -> dict[str, float]:
+        """Returns, by metric, the gauges for what ``add_numbers`` has added."""
+        return {}

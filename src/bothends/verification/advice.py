@@ -1,0 +1,112 @@
+"""Gives the advice of ``doctor``: to keep published events, if the broker can lose them."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from bothends.admin.console import Console
+from bothends.admin.doctor import Examined, risks_at
+from bothends.admin.topics import known_events
+from bothends.app import App
+from bothends.jobs import JobRun
+from bothends.service import Service
+from bothends.service.verifiable import manifest_topics
+from bothends.verification import missing_events
+from bothends.versions import chain
+
+__all__ = ["Advice", "advise"]
+
+_LOSSES = frozenset(
+    {
+        "asynchronous-standby",
+        "compaction",
+        "dropped",
+        "durability",
+        "eviction",
+        "expiration",
+        "fsync",
+        "full-page-writes",
+        "hidden-retention",
+        "message_expiry",
+        "min-insync-replicas",
+        "persistence",
+        "producer-clock",
+        "queue_limit",
+        "queue_size",
+        "replicas",
+        "retention",
+        "retention-bytes",
+        "servicebus-auto-delete",
+        "servicebus-dead-letters",
+        "servicebus-express",
+        "session_expiry",
+        "sqs-kms-key",
+        "sqs-message-size",
+        "sqs-queue-policy",
+        "synchronous-commit",
+        "unclean-election",
+    }
+)
+"""The rules by which a broker, a topic or a queue can lose what was confirmed."""
+
+
+class Advice(NamedTuple):
+    """A way to live with risks that stay. It fails no run."""
+
+    rule: str
+    what: str
+    fix: str
+
+
+def advise(console: Console, service: str | None, examined: Examined) -> list[Advice]:
+    """Recommends ``outbox_keep``, once, if a broker can lose events that are not kept."""
+    rules = sorted(
+        {
+            risk.rule
+            for where, risks in examined.items()
+            if where.startswith(("broker ", "topic ", "consumer "))
+            for risk in risks
+        }
+        & _LOSSES
+    )
+    if not rules:
+        return []
+    whom = ", ".join(one.name for one in console.app.chosen(service) if _could_keep(one) and _publishes(console.app, one))
+    if not whom and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
+        return []
+    return [
+        Advice(
+            "outbox-keep",
+            f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
+            f"add outbox_keep=timedelta(days=7) to the Service {f'of {whom}' if whom else 'that publishes them'}, and run "
+            "`bothends topics create`: consumers then name each lost event, and you can send it again",
+        )
+    ]
+
+
+def _could_keep(service: Service) -> bool:
+    return service.outbox_keep is None and not service.debezium
+
+
+def _publishes(app: App, service: Service) -> bool:
+    """Returns False if the code does not show it: the service may still add the events that it handles. Services of
+    one module know the same events, which then count for those that keep events or have no consumer."""
+    others = {event.type for one in app.services if one.outbox_keep or not one.consumers for event in known_events(one)}
+    known = {event.type for event in known_events(service) if event.cls is not JobRun}
+    handled = {
+        event.type
+        for consumer in service.consumers.values()
+        for handler in consumer.handlers.values()
+        for event in chain(handler.event, "up")
+    }
+    return not service.consumers or bool(known - handled - others)
+
+
+def _lacks_manifests(console: Console, service: str | None) -> bool:
+    """Returns whether a consumer could verify its events, and none is known to get manifests."""
+    if not any(map(manifest_topics, console.app.declared(service))):
+        return False
+    verified = []
+    with risks_at({}, ""):  # `examine` has reported a database that cannot be read
+        verified = missing_events.overview(console, None, service, 0)["verified"]
+    return not verified
