@@ -100,8 +100,7 @@ def test_each_test_says_what_its_failure_means(suite: type) -> None:
 
 
 ELSEWHERE = {
-    "AdminSteps": {"recent_times", "slots", "prepare", "contains"},  # through admin.status, admin.dead, and stores.schema
-    "RunningSteps": {"note"},  # tests/worker/test_running.py: the default notes nothing
+    "AdminSteps": {"recent_times", "slots", "prepare"},  # through admin.status and stores.schema
     # tests/stores/test_hosts.py, tests/worker/test_host.py: the defaults are made of steps that the suite calls
     "HostSteps": {"report", "checked", "with_open_manifests", "receive_heartbeats"},
     "InboxSteps": {"settings_back"},  # tests/worker: each database has its own settings
@@ -121,3 +120,4 @@ def test_the_suite_calls_every_function_of_the_contract() -> None:
         if inspect.isfunction(code) and not function.startswith("_") and not re.search(rf"\.{function}\(", suite)
     }
     assert missing == {f"{name}.{function}" for name, functions in ELSEWHERE.items() for function in functions}
+    assert [one for one in ("insert_new", "upsert", "change_returning", "on_conflict") if f".{one}(" not in suite] == []

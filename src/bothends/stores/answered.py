@@ -242,9 +242,9 @@ def retired(texts: SqlTexts) -> Steps[dict[str, float]]:
 def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
     """Inside. Records messages (source, id) that need no inbox row: an upcaster or an operator has dropped them, or they had
     no handler. Leaves out names that no message can have."""
-    yield texts.change(
+    yield from texts.insert_new(
         "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
-        "from {rows:names id text, source text} where true order by id, source on conflict do nothing",
+        "from {rows:names id text, source text} where true order by id, source",
         consumer=consumer,
         names=json.dumps(
             [{"source": source, "id": id} for source, id in names if is_name(source) and is_name(id)], ensure_ascii=False

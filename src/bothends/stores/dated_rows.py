@@ -54,9 +54,10 @@ class DatedRow(NamedTuple):
 
 def write(texts: SqlTexts, name: str, fields: Sequence[object]) -> Steps[None]:
     """Stores a row, in place of the last one of that name."""
-    yield texts.change(
-        "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:value as text)) "
-        "on conflict (name) do update set value = excluded.value",
+    yield from texts.upsert(
+        "insert into {s}.meta (name, value) values (:name, cast({unix} as {type:text}) || ' ' || cast(:value as {type:text}))",
+        unique="name",
+        update="value = excluded.value",
         name=name,
         value=json.dumps(fields),
     )

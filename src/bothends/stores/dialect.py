@@ -14,8 +14,10 @@ from typing import Any, ClassVar
 from bothends.errors import ConfigError
 from bothends.stores.steps import Result, Sql, Steps
 
-__all__ = ["AdminSteps", "Dialect", "SqlTexts", "dollar_quote", "quoted_schema"]
+__all__ = ["COUNT", "AdminSteps", "Dialect", "SqlTexts", "dollar_quote", "quoted_schema"]
 
+COUNT = ""
+"""A value of ``returning`` that asks for no column, but for ``Result.count``."""
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")
 _SCHEMA_MAX = 63
 _TOKEN = re.compile(r"\{s\}\.(?P<table>\w+)|\{(?P<name>[a-z]+)(?::(?P<rest>[^}]*))?\}")
@@ -67,10 +69,17 @@ class SqlTexts(ABC):
     - ``{bytes:column}``: a text as bytes
     - ``column {any:param}``, ``column {text:param}``: whether it is one of the numbers, or texts, of ``values()``
     - ``{names}``: the rows (id, source) of ``names()``; ``{pairs:column}``: a table (source, id) of a start marker's messages
-    - ``{rows:param a int, b text}``: a table, named like the parameter, from a JSON array of objects"""
+    - ``{rows:param a int, b text}``: a table, named like the parameter, from a JSON array of objects
+    - ``cast(value as {type:name})``: the type ``text``, ``int``, ``bigint``, ``float``, ``boolean`` or ``blob``
+
+    SQL that databases share gets ``ON CONFLICT`` and ``RETURNING`` only from ``insert_new``, ``upsert``, ``change_returning``
+    and ``on_conflict``. A database that lacks them overrides these. The first three are step functions, so they may then send
+    several statements, or catch an error. They must be atomic, alone and inside, and leave a transaction usable."""
 
     fragments: ClassVar[Mapping[str, str]]
-    """The SQL for each placeholder but ``{s}`` and ``{rows}``. ``{}`` in it stands for what follows the colon."""
+    """The SQL for each placeholder but ``{s}``, ``{rows}`` and ``{type}``. ``{}`` in it stands for what follows the colon."""
+    types: ClassVar[Mapping[str, str]] = {}
+    """The SQL for ``{type:name}``, where that is not the name itself."""
     quoted = ""
     """The quoted schema of our tables, or nothing. It replaces ``{s}`` in migrations."""
 
@@ -104,6 +113,29 @@ class SqlTexts(ABC):
     def change(self, text: str, **params: Any) -> Sql:
         """Returns a statement whose result is not needed."""
         return Sql(_written(self, text), params, rows=False)
+
+    def insert_new(self, insert: str, /, *, unique: str = "", returning: str | None = None, **params: Any) -> Steps[Result]:
+        """Executes ``insert``, and leaves out each row that exists already by the columns ``unique``, or else by any unique
+        index. Waits for an open transaction that has written such a row. The result has the columns ``returning`` of the new
+        rows only. Without ``returning`` it must not be read."""
+        return (yield Sql(_written_with_clauses(self, insert, unique, "", returning), params, returning is not None))
+
+    def upsert(self, insert: str, /, *, unique: str, update: str, returning: str | None = None, **params: Any) -> Steps[Result]:
+        """Executes ``insert``. Where a row exists already by the columns ``unique``, it gets the assignments ``update``, which
+        may end with a WHERE. They call the row that was not inserted ``excluded``. The result has the columns ``returning`` of
+        all rows that were written. Without ``returning`` it must not be read."""
+        return (yield Sql(_written_with_clauses(self, insert, unique, update, returning), params, returning is not None))
+
+    def change_returning(self, change: str, /, *, returning: str, **params: Any) -> Steps[Result]:
+        """Executes an INSERT, UPDATE or DELETE of the first table that ``change`` names. The result has the columns
+        ``returning`` of each row that it has matched, in any order: as the row is now, or as it was before it was deleted."""
+        return (yield Sql(_written_with_clauses(self, change, None, "", returning), params))
+
+    def on_conflict(self, unique: str = "", update: str = "") -> str:
+        """Returns the clause with which an INSERT does what ``upsert`` does, or without ``update`` what ``insert_new`` does.
+        It is for an INSERT that is sent together with other SQL."""
+        target = f" ({unique})" if unique else ""
+        return f" on conflict{target} do update set {update}" if update else f" on conflict{target} do nothing"
 
 
 class AdminSteps(SqlTexts):
@@ -195,9 +227,18 @@ def _written(texts: SqlTexts, text: str) -> str:
             return texts.table(match["table"])
         if match["name"] == "rows":
             return texts.rows(*match["rest"].split(" ", 1))
+        if match["name"] == "type":
+            return texts.types.get(match["rest"], match["rest"])
         return texts.fragments[match["name"]].replace("{}", match["rest"] or "")
 
     return _TOKEN.sub(fill, text)
+
+
+@lru_cache(maxsize=256)
+def _written_with_clauses(texts: SqlTexts, change: str, unique: str | None, update: str, returning: str | None) -> str:
+    """``unique`` is None for a statement without ``ON CONFLICT``."""
+    conflict = "" if unique is None else texts.on_conflict(unique, update)
+    return _written(texts, change + conflict + (f" returning {returning}" if returning else ""))
 
 
 def quoted_schema(schema: str) -> str:

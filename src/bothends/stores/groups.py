@@ -50,8 +50,9 @@ _LIVE = "abs({seconds} - seen) <= :lease_s"
 _DESERTED = f"not exists (select 1 from {{s}}.group_members where group_name = :group_name and {_LIVE})"
 _MEMBER = (
     "insert into {s}.group_members as m (group_name, name, token, topics, seen) "
-    "select :group_name, :name, :token, :topics, {seconds} where {patience} on conflict (group_name, name) do update set "
+    "select :group_name, :name, :token, :topics, {seconds} where {patience}"
 )
+_REPLACED = "token = excluded.token, topics = excluded.topics, seen = excluded.seen"
 RENEW = """update {s}.group_members set seen = {seconds} where group_name {text:groups} and token in (
         select token from {s}.group_members where group_name {text:groups} and token {text:tokens} {skip})
     returning 'renewed', group_name, token, 0, 0, 0"""
@@ -148,7 +149,7 @@ class GroupRows:
             group_name=group,
         )
         yield self._sql(
-            _MEMBER + "token = excluded.token, topics = excluded.topics, seen = excluded.seen",
+            _MEMBER + self._texts.on_conflict("group_name, name", _REPLACED),
             group_name=group,
             name=name,
             token=token,
@@ -189,7 +190,7 @@ class GroupRows:
         """Renews the member's lease and takes the free partitions that it should get. Returns None if another process has
         taken the name. ``logs`` are the existing ones among the member's ``topics``."""
         renewed = yield self._sql(
-            _MEMBER + "seen = excluded.seen where m.token = excluded.token",
+            _MEMBER + self._texts.on_conflict("group_name, name", "seen = excluded.seen where m.token = excluded.token"),
             group_name=group,
             name=name,
             token=token,
@@ -249,7 +250,7 @@ class GroupRows:
         yield self._sql(
             "insert into {s}.group_positions (group_name, log, number, topic, position) "
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where {{patience}} "
-            "order by v.in_number on conflict (group_name, log, number) do nothing",
+            "order by v.in_number" + self._texts.on_conflict("group_name, log, number"),
             [LogPosition(log, number, 0, position) for number, position in positions.items()],
             group_name=group,
             topic=topic,
@@ -313,8 +314,8 @@ class GroupRows:
         done = yield self._sql(
             "insert into {s}.group_positions as p (group_name, log, number, topic, position) "
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} "
-            f"where {_DESERTED} and {{patience}} "
-            "on conflict (group_name, log, number) do update set position = excluded.position, epoch = p.epoch + 1",
+            f"where {_DESERTED} and {{patience}}"
+            + self._texts.on_conflict("group_name, log, number", "position = excluded.position, epoch = p.epoch + 1"),
             [LogPosition(log, number, 0, position)],
             group_name=group,
             topic=topic,

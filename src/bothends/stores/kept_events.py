@@ -123,8 +123,10 @@ def keeps(texts: SqlTexts) -> Steps[dict[str, Keep]]:
 
 
 def set_keep(texts: SqlTexts, source: str, declared: Keep) -> Steps[None]:
-    yield texts.change(
-        "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do update set value = excluded.value",
+    yield from texts.upsert(
+        "insert into {s}.meta (name, value) values (:name, :value)",
+        unique="name",
+        update="value = excluded.value",
         name=meta.KEEP + source,
         value=json.dumps(declared),
     )
@@ -148,9 +150,9 @@ def keep(admin: AdminSteps, held: HeldSteps, me: int, pages: Sequence[NewPage]) 
             f"manifest_{n}": None if manifests.has_manifests(page.topic) else 0,
         }
         rows.append(
-            f"select {n} as n, cast(:source_{n} as text) as source, cast(:topic_{n} as text) as topic, "
-            f"cast(:count_{n} as int) as count, cast(:manifest_{n} as bigint) as manifest, "
-            f"cast(:ids_{n} as {admin.blob}) as ids, cast(:events_{n} as {admin.blob}) as events"
+            f"select {n} as n, cast(:source_{n} as {{type:text}}) as source, cast(:topic_{n} as {{type:text}}) as topic, "
+            f"cast(:count_{n} as {{type:int}}) as count, cast(:manifest_{n} as {{type:bigint}}) as manifest, "
+            f"cast(:ids_{n} as {{type:blob}}) as ids, cast(:events_{n} as {{type:blob}}) as events"
         )
     text = (
         "insert into {s}.kept (source, topic, at, count, size, manifest, ids, events) select source, topic, {unix}, count, "
@@ -179,7 +181,7 @@ def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages:
         {"page": head.id, "number": number, "size": len(some)} for number, some in enumerate(pages, first) for head in some
     ]
     casts = ("text", "text", "text", "float", "bigint", "bigint", "float", "float", "boolean")
-    values = ", ".join(f"cast(:{name} as {kind})" for name, kind in zip(KeptTopic._fields, casts, strict=True))
+    values = ", ".join(f"cast(:{name} as {{type:{kind}}})" for name, kind in zip(KeptTopic._fields, casts, strict=True))
     changed = ", ".join(f"{name} = excluded.{name}" for name in ("listed", "listed_at", "busy_at", "ended"))
     return held.fenced(
         me,
@@ -192,7 +194,7 @@ def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages:
             Change(
                 f"insert into {{s}}.kept_topics ({', '.join(KeptTopic._fields)}) select {values} where true",
                 now._asdict(),
-                f" on conflict (source, topic) do update set {changed}",
+                texts.on_conflict("source, topic", changed),
             ),
         ],
     )

@@ -7,10 +7,6 @@ from bothends.stores.steps import Steps
 
 __all__ = ["renew_all"]
 
-_SESSIONS = """
-    update {s}.sessions set beat = beat + 1, renewed = {now}
-    where name in (select name from {s}.sessions where worker = :worker {skip})
-    returning set_config('synchronous_commit', 'off', true)"""
 _LEASED = (
     ("blocked_keys", "consumer, topic, key, keyed", "lease_until is not null"),
     ("effects", "consumer, source, message_id, name", "state = 'in_progress'"),
@@ -22,8 +18,7 @@ def renew_all(store: Store, worker: str, lease_s: float) -> Steps[None]:
     """Alone. Renews the worker's sessions, its leases of keys, and its calls of ``ctx.once``. Waits for no row: nobody can take
     one that is locked. A lease that ended more than ``lease_s`` ago stays so, since the worker has given it up."""
     texts = store.admin
-    if store.dialect.has_server:
-        yield texts.sql(_SESSIONS, worker=worker)
+    yield from store.sessions.renew_all(worker)
     for table, key, leased in _LEASED:
         yield texts.change(
             f"update {{s}}.{table} set lease_until = {{lease:lease_s}} where ({key}) in (select {key} from {{s}}.{table} "

@@ -23,7 +23,7 @@ def leave(admin: AdminSteps) -> Steps[None]:
 def take_back(admin: AdminSteps) -> Steps[None]:
     """Inside, after the tables are made. Undoes ``leave``."""
     if {"group_positions", "left_positions"} <= (yield from admin.columns()).keys():
-        yield admin.change(
-            f"insert into {{s}}.group_positions ({_COLUMNS}) select {_COLUMNS} from {{s}}.left_positions on conflict do nothing"
+        yield from admin.insert_new(
+            f"insert into {{s}}.group_positions ({_COLUMNS}) select {_COLUMNS} from {{s}}.left_positions"
         )
         yield admin.change("drop table {s}.left_positions")

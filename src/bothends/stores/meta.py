@@ -135,8 +135,9 @@ def prefix_of(name: str) -> str:
 
 
 BEGINS = (
-    "name >= :beginning and name <= case when cast(:beginning as text) < cast(:beyond as text) then cast(:beyond as text) "
-    "else (select max(name) from {s}.meta) end and substr(name, 1, length(cast(:beginning as text))) = :beginning"
+    "name >= :beginning and name <= case when cast(:beginning as {type:text}) < cast(:beyond as {type:text}) "
+    "then cast(:beyond as {type:text}) else (select max(name) from {s}.meta) end "
+    "and substr(name, 1, length(cast(:beginning as {type:text}))) = :beginning"
 )
 """The condition that a row's name has a given beginning. It uses the index: LIKE would read the whole table, which has hundreds
 of rows for each consumer. The database checks the upper bound, since its collation may order letters and digits in any way."""

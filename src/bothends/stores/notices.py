@@ -41,9 +41,10 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
             standing += 1
     if standing >= most:
         return False
-    added = yield admin.sql(
-        "insert into {s}.meta (name, value) values (:name, cast({unix} as text) || ' ' || cast(:fields as text)) "
-        "on conflict (name) do nothing returning name",
+    added = yield from admin.insert_new(
+        "insert into {s}.meta (name, value) values (:name, cast({unix} as {type:text}) || ' ' || cast(:fields as {type:text}))",
+        unique="name",
+        returning="name",
         name=meta.NOTICE + cause,
         fields=json.dumps([this_process()]),
     )

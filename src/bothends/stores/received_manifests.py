@@ -101,10 +101,11 @@ def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) 
 
 def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes, number: int, newest: int) -> Steps[None]:
     """Inside. A probe that follows a lost one does not count. May be repeated."""
-    yield texts.change(
+    yield from texts.upsert(
         "insert into {s}.resent_keys as k (consumer, resend, topic, key, probes, newest, at) "
-        "values (:consumer, :resend, :topic, :key, :first, :newest, {unix}) on conflict (consumer, resend, topic, key) "
-        "do update set probes = case when k.probes + 1 = :number then k.probes + 1 else k.probes end, "
+        "values (:consumer, :resend, :topic, :key, :first, :newest, {unix})",
+        unique="consumer, resend, topic, key",
+        update="probes = case when k.probes + 1 = :number then k.probes + 1 else k.probes end, "
         "newest = case when k.newest > excluded.newest then k.newest else excluded.newest end",
         consumer=consumer,
         resend=resend,
@@ -277,9 +278,10 @@ def _new_source(
         "since": until,
         "until": until,
     }
-    made = yield texts.sql(
+    made = yield from texts.change_returning(
         f"insert into {{s}}.sources (consumer, {', '.join(values)}, quiet_since, checked_at) "
-        f"values (:consumer, :{', :'.join(values)}, {{unix}}, {{unix}}) returning id",
+        f"values (:consumer, :{', :'.join(values)}, {{unix}}, {{unix}})",
+        returning="id",
         consumer=consumer,
         **values,
     )

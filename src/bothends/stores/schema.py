@@ -164,9 +164,10 @@ def _oldest_code(applied: Sequence[Migration]) -> int:
 
 def _recorded(store: Store, applied: Sequence[Migration]) -> str:
     table = "{s}.meta" if store.admin.quoted else store.admin.table("meta")
+    conflict = store.admin.on_conflict("name", "value = excluded.value")
     return (
         f"insert into {table} (name, value) values ('{meta.SCHEMA_VERSION}', '{len(applied)}'), "
-        f"('{meta.OLDEST_CODE}', '{_oldest_code(applied)}') on conflict (name) do update set value = excluded.value;\n"
+        f"('{meta.OLDEST_CODE}', '{_oldest_code(applied)}'){conflict};\n"
     )
 
 

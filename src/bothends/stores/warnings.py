@@ -19,9 +19,11 @@ _ROWS_MAX = 2_000
 
 def note(texts: SqlTexts, place: str, warning: Trouble, lasts_s: float) -> Steps[None]:
     """Stores a warning for ``lasts_s`` seconds of the database's clock, in place of the last one of that place and kind."""
-    yield texts.change(
-        "insert into {s}.meta (name, value) values (:name, cast({unix} + :lasts_s as text) || ' ' || cast(:value as text)) "
-        "on conflict (name) do update set value = excluded.value",
+    yield from texts.upsert(
+        "insert into {s}.meta (name, value) "
+        "values (:name, cast({unix} + :lasts_s as {type:text}) || ' ' || cast(:value as {type:text}))",
+        unique="name",
+        update="value = excluded.value",
         name=_row(place, warning.kind),
         lasts_s=float(lasts_s),
         value=json.dumps([place, *warning]),

@@ -23,17 +23,20 @@ class EffectSteps:
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
 
+    def _params(self, effect: EffectKey) -> dict[str, Any]:
+        return effect._asdict() | self._texts.lease_clock()
+
     def _sql(self, text: str, effect: EffectKey, **params: Any) -> Sql:
-        return self._texts.sql(text, **effect._asdict(), **params, **self._texts.lease_clock())
+        return self._texts.sql(text, **self._params(effect), **params)
 
     def start(self, effect: EffectKey, *, key: str, worker: str, lease_s: float) -> Steps[int | None]:
         """Writes ``in_progress`` with the idempotency ``key``. Returns 1, the number of this run, or None if there is a row
         already, of which nothing is changed."""
-        result = yield self._sql(
+        result = yield from self._texts.insert_new(
             "insert into {s}.effects (consumer, source, message_id, name, state, key, worker, lease_until) "
-            "values (:consumer, :source, :message_id, :name, 'in_progress', :key, :worker, {lease:lease_s}) "
-            "on conflict do nothing returning runs",
-            effect,
+            "values (:consumer, :source, :message_id, :name, 'in_progress', :key, :worker, {lease:lease_s})",
+            returning="runs",
+            **self._params(effect),
             key=key,
             worker=worker,
             lease_s=lease_s,
@@ -60,10 +63,11 @@ class EffectSteps:
     def claim(self, effect: EffectKey, *, worker: str, lease_s: float, runs: int) -> Steps[int | None]:
         """Begins another run, if the effect is not completed and still has as many ``runs`` as were read. Returns the number
         of the new run, or None: another worker was faster."""
-        result = yield self._sql(
+        result = yield from self._texts.change_returning(
             "update {s}.effects set state = 'in_progress', worker = :worker, runs = runs + 1, lease_until = {lease:lease_s}, "
-            f"changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed' returning runs",
-            effect,
+            f"changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed'",
+            returning="runs",
+            **self._params(effect),
             worker=worker,
             lease_s=lease_s,
             runs=runs,

@@ -44,13 +44,13 @@ def flag_of(table: str, other: str = "0") -> str:
     return f"case when length({table}.body) > {BODY_MAX} then {TOO_LARGE} else {other} end"
 
 
-def held_rows(table: str, lane: str = "o.lane", fence: str = "") -> str:
+def held_rows(texts: SqlTexts, table: str, lane: str = "o.lane", fence: str = "") -> str:
     """Returns the text that copies rows of ``table`` to ``held``, with the parameters of ``holding``."""
     return (
         f"insert into {{s}}.held (seq, lane, {FIELDS}, state, passed, reason, error) select o.seq, {lane}, {_COPIED}, "
         "case holds.state when 'passed' then 'dead' else holds.state end, holds.state = 'passed', holds.reason, holds.error "
         "from {rows:holds seq bigint, state text, reason text, error text} "
-        f"join {{s}}.{table} o on o.seq = holds.seq where o.seq {{any:held}}{fence} on conflict (seq) do nothing"
+        f"join {{s}}.{table} o on o.seq = holds.seq where o.seq {{any:held}}{fence}{texts.on_conflict('seq')}"
     )
 
 
@@ -64,16 +64,16 @@ def holding(texts: SqlTexts, holds: Sequence[tuple[int, str, str, str]]) -> dict
     }
 
 
-def delayed_rows(lane: str = "o.lane", fence: str = "") -> str:
+def delayed_rows(texts: SqlTexts, lane: str = "o.lane", fence: str = "") -> str:
     """Returns the text that copies the outbox rows ``:delays`` to ``delayed``."""
     return (
         f"insert into {{s}}.delayed (seq, lane, {FIELDS}, deliver_at) select o.seq, {lane}, {_COPIED}, o.deliver_at "
-        f"from {{s}}.outbox o where o.seq {{any:delays}}{fence} on conflict (seq) do nothing"
+        f"from {{s}}.outbox o where o.seq {{any:delays}}{fence}{texts.on_conflict('seq')}"
     )
 
 
 def _of_lanes(row: str) -> str:
-    return f"((cast(:lanes as bigint) >> {row}.lane) & 1) <> 0"
+    return f"((cast(:lanes as {{type:bigint}}) >> {row}.lane) & 1) <> 0"
 
 
 class HeldSteps(ABC):
@@ -116,7 +116,7 @@ class HeldSteps(ABC):
         """Returns the held and delayed work of these lanes. Called up to four times a second, so it must be cheap."""
         # ORDER BY makes PostgreSQL use the small index, whatever its statistics say.
         found = yield self._texts.sql(
-            f"select 0, cast(l.lane as float) from {{s}}.relay_lanes l where {_of_lanes('l')} and "
+            f"select 0, cast(l.lane as {{type:float}}) from {{s}}.relay_lanes l where {_of_lanes('l')} and "
             "(select h.seq from {s}.held h where h.lane = l.lane and not h.passed order by h.topic limit 1) is not null "
             "union all "
             "select 1, d.in_s from (select -{age:h.deliver_at} as in_s from {s}.delayed h "
@@ -282,5 +282,7 @@ class HeldSteps(ABC):
         gone = self._texts.values([*seqs, *(hold[0] for hold in holds)])
         changes = [self._texts.sql("delete from {s}.delayed where seq {any:gone}" + self._fence, gone=gone)]
         if holds:
-            changes.insert(0, self._texts.sql(held_rows("delayed", fence=self._fence), **holding(self._texts, holds)))
+            changes.insert(
+                0, self._texts.sql(held_rows(self._texts, "delayed", fence=self._fence), **holding(self._texts, holds))
+            )
         return self._fenced(me, changes)

@@ -63,11 +63,12 @@ class InboxSteps(ParkingSteps):
         there = yield from recorded(self._texts.table)
         known = by_name(there, name) if find is None else find(there)
         values = {"name": name, "service": service, "owner": owner, "topics": json.dumps(list(topics)), "database": database}
-        answer = "returning id, start_at, paused, processed, group_name, topic_ids, broker"
+        answer = "id, start_at, paused, processed, group_name, topic_ids, broker"
         if known is None:
-            result = yield self._texts.sql(
+            result = yield from self._texts.change_returning(
                 "insert into {s}.consumers (name, group_name, service, former, owner, start_at, topics, database, seen_at) "
-                f"values (:name, :name, :service, :former, :owner, :start_at, :topics, :database, {{now}}) {answer}",
+                "values (:name, :name, :service, :former, :owner, :start_at, :topics, :database, {now})",
+                returning=answer,
                 **values,
                 start_at=start_at,
                 former=_names(former, name),
@@ -75,10 +76,11 @@ class InboxSteps(ParkingSteps):
         else:
             group = known.group_for(name, database, adopt=adopt)
             same = group == known.group
-            result = yield self._texts.sql(
+            result = yield from self._texts.change_returning(
                 "update {s}.consumers set name = :name, group_name = :group, service = :service, former = :former, "
                 "owner = :owner, topics = :topics, database = :database, "
-                f"start_at = coalesce(nullif(start_at, ''), :start_at) where id = :id {answer}",
+                "start_at = coalesce(nullif(start_at, ''), :start_at) where id = :id",
+                returning=answer,
                 start_at=start_at,
                 **values | {"database": known.database if same and not adopt and known.database else database},
                 id=known.id,
@@ -95,8 +97,8 @@ class InboxSteps(ParkingSteps):
         """Inside. Records which topics a consumer reads, with the ids that the ``broker`` has given them. Returns the topics
         whose id has changed, and writes an audit row for each: such a topic was deleted and created again, and events that the
         consumer had not handled are lost. May be repeated."""
-        found = yield self._texts.sql(
-            "update {s}.consumers set topic_ids = topic_ids where id = :id returning topic_ids, name, broker", id=consumer
+        found = yield from self._texts.change_returning(
+            "update {s}.consumers set topic_ids = topic_ids where id = :id", returning="topic_ids, name, broker", id=consumer
         )
         text, name, where = found.rows[0]
         before: dict[str, str] = json.loads(text) if where == broker else {}
@@ -126,10 +128,11 @@ class InboxSteps(ParkingSteps):
 
     def add_hourly_counts(self, consumer: int, hour: int, *, handled: int, copies: int, redelivered: int) -> Steps[None]:
         """Alone. Adds to the counts of this ``hour`` (hours since 1970), and deletes hours that are more than a day old."""
-        yield self._texts.change(
+        yield from self._texts.upsert(
             "insert into {s}.consumer_hours as h (consumer, hour, handled, copies, redelivered) "
-            "values (:consumer, :hour, :handled, :copies, :redelivered) on conflict (consumer, hour) do update set "
-            "handled = h.handled + excluded.handled, copies = h.copies + excluded.copies, "
+            "values (:consumer, :hour, :handled, :copies, :redelivered)",
+            unique="consumer, hour",
+            update="handled = h.handled + excluded.handled, copies = h.copies + excluded.copies, "
             "redelivered = h.redelivered + excluded.redelivered",
             consumer=consumer,
             hour=hour,
@@ -173,8 +176,8 @@ class InboxSteps(ParkingSteps):
 
     def _seeing(self, kind: Seen, consumer: int, names: Iterable[str]) -> Iterator[Sql]:
         yield self._texts.change(
-            "insert into {s}.meta (name, value) select name, cast({unix} as text) from {rows:seen name text} where true "
-            "order by name on conflict (name) do update set value = excluded.value",
+            "insert into {s}.meta (name, value) select name, cast({unix} as {type:text}) from {rows:seen name text} where true "
+            "order by name" + self._texts.on_conflict("name", "value = excluded.value"),
             seen=json.dumps([{"name": seen_row(kind, consumer, name)} for name in set(names)]),
         )
         yield self._texts.change(
@@ -211,9 +214,10 @@ class InboxSteps(ParkingSteps):
         """Alone. Changes what a suspect's start marker says: whether it runs ``alone``, and how many crashes were charged to no
         message if the process dies now. Returns False if the marker is deleted or voided, or if it cannot be changed without
         waiting for a handler's transaction. May be repeated."""
-        changed = yield self._texts.sql(
+        changed = yield from self._texts.change_returning(
             "update {s}.runs set lapses = :lapses, alone = :alone "
-            "where id = (select id from {s}.runs where id = :run and not voided {skip}) returning id",
+            "where id = (select id from {s}.runs where id = :run and not voided {skip})",
+            returning="id",
             run=run,
             lapses=lapses,
             alone=alone,
@@ -304,7 +308,7 @@ class InboxSteps(ParkingSteps):
     def known(self, consumer: int, names: Sequence[Name]) -> Steps[dict[Name, Known]]:
         """Alone or inside. Returns state and hash of those messages that are in the inbox."""
         result = yield self._texts.sql(
-            "select source, id, cast(state as text), hash from {s}.inbox where consumer = :consumer "
+            "select source, id, cast(state as {type:text}), hash from {s}.inbox where consumer = :consumer "
             "and (id, source) in {names}",
             consumer=consumer,
             **self._texts.names(names),

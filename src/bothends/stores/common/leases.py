@@ -47,9 +47,9 @@ class LeaseSteps(ABC):
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
         named = ("name", "pid", "host", "process", "wants", "source", "lease_s")
-        self._register = texts.write(
+        self._register = (
             f"insert into {{s}}.relays ({', '.join((*named, *self._until))}) "
-            f"values ({', '.join((*(f':{name}' for name in named), *self._until.values()))}) returning id"
+            f"values ({', '.join((*(f':{name}' for name in named), *self._until.values()))})"
         )
         self._renew = texts.write(
             f"update {{s}}.relays set {', '.join(f'{name} = {value}' for name, value in self._until.items())}, state = :state, "
@@ -72,18 +72,17 @@ class LeaseSteps(ABC):
         same relay. ``process`` names the process for ``others``; ``wants`` and ``source`` are as in ``renew``."""
         if former is not None:
             yield from self.leave(former)
-        made = yield Sql(
+        made = yield from self._texts.change_returning(
             self._register,
-            {
-                "name": name,
-                "pid": pid,
-                "host": host,
-                "process": process,
-                "wants": wants,
-                "source": source,
-                "lease_s": float(lease_s),
-            }
-            | self._texts.lease_clock(),
+            returning="id",
+            name=name,
+            pid=pid,
+            host=host,
+            process=process,
+            wants=wants,
+            source=source,
+            lease_s=float(lease_s),
+            **self._texts.lease_clock(),
         )
         return int(made.rows[0][0])
 
@@ -169,8 +168,8 @@ class LeaseSteps(ABC):
 
     def stamp(self, name: str, value: str) -> Steps[str]:
         """Records ``value`` under ``name`` if there is none yet. Returns the recorded value. May be repeated."""
-        yield self._texts.change(
-            "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do nothing", name=name, value=value
+        yield from self._texts.insert_new(
+            "insert into {s}.meta (name, value) values (:name, :value)", unique="name", name=name, value=value
         )
         return (yield from self.recorded(name)) or ""
 

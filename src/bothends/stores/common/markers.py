@@ -54,10 +54,10 @@ class MarkerSteps:
                 raise InProgress(f"{key.consumer}: another transaction is handling {key.id!r} right now; try again later")
             return found
         for _ in range(_TRIES):  # again if the consumer was unknown, or if the row was purged between two statements
-            written = yield self._admin.sql(
+            written = yield from self._admin.insert_new(
                 "insert into {s}.inbox (consumer, source, id, hash, result, expires) "
-                "select c.id, :source, :id, :hash, :result, {unix} + :keep_s from {s}.consumers c where c.group_name = :group "
-                "on conflict do nothing returning 1",
+                "select c.id, :source, :id, :hash, :result, {unix} + :keep_s from {s}.consumers c where c.group_name = :group",
+                returning="1",
                 **self._where(key),
                 hash=hash,
                 result=result,
@@ -80,9 +80,10 @@ class MarkerSteps:
 
     def set_result(self, key: MarkerKey, result: bytes) -> Steps[bool]:
         """Inside, after ``add``. Stores the result. Returns False if the row is missing or has a result already."""
-        changed = yield self._admin.sql(
+        changed = yield from self._admin.change_returning(
             "update {s}.inbox set result = :result where consumer = (select id from {s}.consumers where group_name = :group) "
-            "and id = :id and source = :source and result is null returning 1",
+            "and id = :id and source = :source and result is null",
+            returning="1",
             **self._where(key),
             result=result,
         )
@@ -97,7 +98,7 @@ class MarkerSteps:
 
     def _row(self, key: MarkerKey) -> Steps[Marker | None]:
         found = yield self._admin.sql(
-            "select cast(state as text), hash, result from {s}.inbox where id = :id and source = :source "
+            "select cast(state as {type:text}), hash, result from {s}.inbox where id = :id and source = :source "
             "and consumer = (select id from {s}.consumers where group_name = :group)",
             **self._where(key),
         )
@@ -128,9 +129,8 @@ class MarkerSteps:
                 known=alike[-10:],
                 do="nothing if it is new; a renamed one needs inbox.alias, or copies take effect again",
             )
-        yield self._admin.change(
-            "insert into {s}.consumers (name, group_name, service, seen_at) values (:name, :name, :service, {now}) "
-            "on conflict do nothing",
+        yield from self._admin.insert_new(
+            "insert into {s}.consumers (name, group_name, service, seen_at) values (:name, :name, :service, {now})",
             name=key.consumer,
             service=service,
         )

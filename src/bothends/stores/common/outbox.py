@@ -10,10 +10,7 @@ from bothends.codecs.cloudevents import pack_attributes, pack_headers
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.errors import DuplicateEventId
 
-__all__ = ["KEEP", "columns", "duplicate"]
-
-KEEP = " on conflict do nothing"
-"""Ends an insert of events that may be there already, because their handler runs again."""
+__all__ = ["columns", "duplicate"]
 
 
 def columns(row: OutboxRow) -> dict[str, Any]:

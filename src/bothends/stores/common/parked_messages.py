@@ -110,7 +110,7 @@ class ParkingSteps(ABC):
         )
         result = yield self._texts.sql(
             "update {s}.blocked_keys as b set worker = :worker, lease_until = {lease:lease_s}, "
-            "epoch = case when b.epoch = 0 then cast({unix} * 1000000 as bigint) else b.epoch + 1 end "
+            "epoch = case when b.epoch = 0 then cast({unix} * 1000000 as {type:bigint}) else b.epoch + 1 end "
             "from (with chosen as materialized ("  # or PostgreSQL may choose again for each row, and exceed the limit
             f"select topic as t, keyed as w, key as k from {{s}}.blocked_keys q where {self._due} "
             f"and (lease_until is null or not {is_claimed}) order by next_at "
@@ -155,9 +155,10 @@ class ParkingSteps(ABC):
     def take(self, consumer: int, names: Sequence[Name]) -> Steps[set[Name]]:
         """Inside, with their handlers. Sets inbox rows from ``k`` (parked) to ``p`` (processed), and returns those that it
         changed: the others were handled meanwhile, or have no row."""
-        result = yield self._texts.sql(
+        result = yield from self._texts.change_returning(
             "update {s}.inbox set state = 'p', changed_at = {now} where consumer = :consumer and state = 'k' and "
-            "(id, source) in {names} returning source, id",
+            "(id, source) in {names}",
+            returning="source, id",
             consumer=consumer,
             **self._texts.names(names),
         )
@@ -195,10 +196,11 @@ class ParkingSteps(ABC):
     def free(self, consumer: int, key: OrderingKey) -> Steps[bool]:
         """Inside, after ``hold``. Ends the key's waiting if none of its messages are parked, and returns whether it did. If
         another transaction parks a message of the key at this moment, the key must go on waiting."""
-        result = yield self._of(
-            f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY}) returning 1",
-            consumer,
-            key,
+        result = yield from self._texts.change_returning(
+            f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})",
+            returning="1",
+            consumer=consumer,
+            **key_values(key),
         )
         return bool(result.rows)
 
@@ -243,7 +245,7 @@ class ParkingSteps(ABC):
     def measure(self, consumer: int, most: int) -> Steps[Parked]:
         """Alone. Returns number and bytes of parked messages, counting up to ``most``."""
         result = yield self._texts.sql(
-            "select count(*), cast(coalesce(sum(size), 0) as bigint), "
+            "select count(*), cast(coalesce(sum(size), 0) as {type:bigint}), "
             "(select parked_full from {s}.consumers where id = :consumer) from ("
             "select length(headers) + coalesce(length(body), 0) + coalesce(length(record_key), 0) as size "
             "from {s}.parked where consumer = :consumer limit :most) counted",

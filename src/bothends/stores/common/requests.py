@@ -16,9 +16,10 @@ _ONE = "where id = :id and source = :source"
 
 def add_request(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float) -> Steps[str | None]:
     """Inside. Records a request and returns its deadline (RFC 3339). Returns None if the id is known."""
-    added = yield texts.sql(
+    added = yield from texts.insert_new(
         "insert into {s}.requests (id, source, type, hash, asked_at, deadline) "
-        "values (:id, :source, :type, :hash, {now}, {in:timeout_s}) on conflict do nothing returning {at:deadline}",
+        "values (:id, :source, :type, :hash, {now}, {in:timeout_s})",
+        returning="{at:deadline}",
         id=id,
         source=source,
         type=type,
@@ -31,9 +32,10 @@ def add_request(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes
 def ask_again(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float) -> Steps[Reply | None]:
     """Inside. Returns the reply to a known request, even a late one. Without one, records that a caller waits again.
     Raises PayloadConflict if the id belongs to another request."""
-    found = yield texts.sql(
+    found = yield from texts.change_returning(
         "update {s}.requests set deadline = case when replied_at is null and deadline < {in:timeout_s} then {in:timeout_s} "
-        f"else deadline end {_ONE} and type = :type and hash = :hash returning reply_type, reply_version, reply",
+        f"else deadline end {_ONE} and type = :type and hash = :hash",
+        returning="reply_type, reply_version, reply",
         id=id,
         source=source,
         type=type,
@@ -60,8 +62,8 @@ def ended_requests(texts: SqlTexts, source: str, ids: Sequence[str]) -> Steps[di
 def record_reply(texts: SqlTexts, source: str, id: str, reply: Reply) -> Steps[bool]:
     """Inside. Counts a reply, and stores the first one. Only a failure is ever replaced, by the answer that comes after an
     operator has redriven the request. Returns False if there is no such request."""
-    found = yield texts.sql(
-        f"update {{s}}.requests set replies = replies + 1 {_ONE} returning reply_type", id=id, source=source
+    found = yield from texts.change_returning(
+        f"update {{s}}.requests set replies = replies + 1 {_ONE}", returning="reply_type", id=id, source=source
     )
     if found.rows and (found.rows[0][0] is None or found.rows[0][0] == FAILED != reply.type):
         yield texts.change(

@@ -79,10 +79,12 @@ class SequenceSteps:
     def lock(self, consumer: int, entities: Iterable[Entity]) -> Steps[dict[Entity, int]]:
         """Alone or inside. Returns the number of each entity, 0 for a new one. Inside, other transactions that ask for one of
         them wait until this one ends."""
-        found = yield self._texts.sql(
+        found = yield from self._texts.upsert(
             "insert into {s}.sequences as q (consumer, topic, key) select :consumer, t, k from {rows:given t text, k text} "
-            "where true order by t, k on conflict (consumer, topic, key) do update set reached = q.reached "
-            "returning topic, key, reached",
+            "where true order by t, k",
+            unique="consumer, topic, key",
+            update="reached = q.reached",
+            returning="topic, key, reached",
             consumer=consumer,
             given=json.dumps([{"t": topic, "k": key} for topic, key in sorted(set(entities))]),
         )

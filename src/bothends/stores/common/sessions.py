@@ -48,6 +48,10 @@ class SessionSteps:
         """Changes the heartbeats of these sessions with one statement, and starts again those that were deleted."""
         yield from ()
 
+    def renew_all(self, worker: str) -> Steps[None]:
+        """Changes the heartbeats of all sessions of this worker, from another process. Waits for no row."""
+        yield from ()
+
     def heartbeats(self) -> Steps[list[Heartbeat]]:
         """Returns up to HEARTBEATS_MAX heartbeats, of all workers."""
         yield from ()

@@ -44,20 +44,21 @@ _CONSUMER = """select max(c.id + 0) from {s}.consumers c
     where substr(NAME, 1, length(c.service) + 1) = c.service || '.'
     and substr(c.name, length(c.name) - length(NAME) + 1) = NAME"""
 """The number of the consumer ``NAME``. Its row may have a group prefix, which a web process need not know."""
+_NAMED_CONSUMER = _CONSUMER.replace("NAME", "cast(:name as {type:text})")
 _DUE_FOR_A_CHECK = f"""
     select id, source, due < {{unix}} - keep_s - :lost_s, (
-        select cast(i.state as text) from {{s}}.inbox i
+        select cast(i.state as {{type:text}}) from {{s}}.inbox i
         where i.consumer = ({_CONSUMER.replace("NAME", "t.consumer")}) and i.id = t.id and i.source = t.source)
     from {{s}}.tasks t where check_at < {{unix}} and coalesce(state <> 'ended', true) order by check_at limit :limit"""
 _PROGRESS = f"""
-    select cast(i.state as text), {{at:i.changed_at}}, coalesce(p.attempts, d.attempts, 0),
+    select cast(i.state as {{type:text}}), {{at:i.changed_at}}, coalesce(p.attempts, d.attempts, 0),
         coalesce(p.history, d.history, '[]'), coalesce(d.error, '')
     from {{s}}.inbox i
     left join {{s}}.parked p on p.consumer = i.consumer and p.topic = :topic and p.key = :key and p.source = i.source
     left join {{s}}.dead_letters d on d.id = (
         select max(l.id + 0) from {{s}}.dead_letters l
         where l.consumer = i.consumer and l.message_id = i.id and l.source = i.source and l.reason <> 'conflict')
-    where i.consumer = ({_CONSUMER.replace("NAME", "cast(:name as text)")}) and i.id = :id and i.source = :source"""
+    where i.consumer = ({_NAMED_CONSUMER}) and i.id = :id and i.source = :source"""
 
 
 class Call(NamedTuple):
@@ -101,7 +102,7 @@ def add(
     On PostgreSQL, ``event`` may be the INSERT of its event. Both are one statement then, which may also run alone."""
     statement = admin.change(
         "insert into {s}.tasks (id, source, consumer, topic, call, unique_key, due, keep_s, check_at) values (:id, :source, "
-        f":consumer, :topic, :call, :unique_key, {_DUE}, :keep_s, {_DUE} + :check_s) on conflict do nothing",
+        f":consumer, :topic, :call, :unique_key, {_DUE}, :keep_s, {_DUE} + :check_s){admin.on_conflict()}",
         id=call.id,
         source=call.source,
         consumer=call.consumer,
@@ -162,8 +163,8 @@ def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
 
 def begin(admin: AdminSteps, source: str, id: str) -> Steps[bool]:
     """Alone or inside, before a run. Waits for transactions that cancel or join the call. Returns False if it must not run."""
-    found = yield admin.sql(
-        f"update {{s}}.tasks set unique_key = null where {_ONE} returning state, outcome", id=id, source=source
+    found = yield from admin.change_returning(
+        f"update {{s}}.tasks set unique_key = null where {_ONE}", returning="state, outcome", id=id, source=source
     )
     state: str
     state, outcome = found.rows[0] if found.rows else ("open", None)
@@ -219,7 +220,7 @@ def row(admin: AdminSteps, source: str, id: str) -> Steps[Call | None]:
 def _look(store: Store, call: Call) -> Steps[tuple[list[Begun], Progress | None]]:
     """Returns the call's start markers, and ``progress_of`` it. A marker goes only when the inbox has the outcome, so reading
     in this order misses no run."""
-    [(number,)] = (yield store.admin.sql(_CONSUMER.replace("NAME", "cast(:name as text)"), name=call.consumer)).rows
+    [(number,)] = (yield store.admin.sql(_NAMED_CONSUMER, name=call.consumer)).rows
     every = [] if number is None else (yield from store.running.begun([number]))
     markers = [one for one in every if (call.source, call.id) in one.names]
     return markers, (yield from progress_of(store.admin, call))

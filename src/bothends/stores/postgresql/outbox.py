@@ -9,7 +9,7 @@ from msgspec.structs import asdict, astuple
 
 from bothends.codecs.cloudevents import pack_attributes, pack_headers
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.stores.common.outbox import KEEP, columns, duplicate
+from bothends.stores.common.outbox import columns, duplicate
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, Steps
 
@@ -17,6 +17,8 @@ __all__ = ["PostgresqlOutbox", "lock_keys", "statements"]
 
 ROWS_MAX = 500
 """Rows that one statement adds at most."""
+_IF_NEW = " on conflict do nothing"
+"""Ends an insert of events that may be there already, because their handler runs again."""
 BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies and headers in one statement; its last row may go beyond."""
 
@@ -94,11 +96,11 @@ class PostgresqlOutbox:
         """Adds events. For a row with a fresh id and without ``strict`` that is one INSERT, whose result is not waited for."""
         if len(rows_added) > 1 and not any(row.given_id for row in rows_added):
             for some in statements(rows_added):
-                yield from self._add_many(some, KEEP if again else "")
+                yield from self._add_many(some, _IF_NEW if again else "")
             return
         for row in rows_added:
             if (statement := self.plain(row)) is not None:
-                yield statement._replace(text=statement.text + KEEP) if again else statement
+                yield statement._replace(text=statement.text + _IF_NEW) if again else statement
                 continue
             added = yield Sql(self._call, columns(row), rows=row.given_id)
             if row.given_id and not added.rows[0][0]:

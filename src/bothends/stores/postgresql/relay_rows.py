@@ -216,9 +216,9 @@ def _cut(select: str, rows: str) -> str:
 def _settle_text(texts: PostgresqlAdmin, holds: bool, delays: bool) -> str:
     ctes = [ME]
     if holds:
-        ctes.append(f"held as ({held_rows('outbox', _LANE, FENCE)})")
+        ctes.append(f"held as ({held_rows(texts, 'outbox', _LANE, FENCE)})")
     if delays:
-        ctes.append(f"delayed as ({delayed_rows(_LANE, FENCE)})")
+        ctes.append(f"delayed as ({delayed_rows(texts, _LANE, FENCE)})")
     ctes.append(
         "stored as (insert into {s}.relay_progress (relay, lanes, hwm, snapshot, published) "
         "select me.id, p.lanes, p.hwm, p.snapshot::pg_snapshot, p.published from me, unnest(:lanes::bigint[], "

@@ -83,6 +83,10 @@ _RENEW = """
     select name, (random() * 1e15)::bigint, :lease_s::float8, :worker, {now}
     from quick, unnest(:names::text[]) name order by name
     on conflict (name) do update set beat = s.beat + 1, lease_s = excluded.lease_s, renewed = excluded.renewed"""
+_RENEW_ALL = """
+    update {s}.sessions set beat = beat + 1, renewed = {now}
+    where name in (select name from {s}.sessions where worker = :worker {skip})
+    returning set_config('synchronous_commit', 'off', true)"""
 _RIGHTS = """
     select quote_ident(current_user), has_function_privilege('pg_terminate_backend(int, bigint)', 'execute'),
            (select bool_and(has_table_privilege(s.oid, what)) from unnest('{select,insert,update,delete}'::text[]) what)
@@ -128,6 +132,9 @@ class PostgresqlSessions(SessionSteps):
         if sessions:
             worker = self._worker or this_process()
             _ = yield self._texts.sql(_RENEW, names=texts(set(sessions)), lease_s=float(lease_s), worker=worker)
+
+    def renew_all(self, worker: str) -> Steps[None]:
+        yield self._texts.sql(_RENEW_ALL, worker=worker)
 
     def heartbeats(self) -> Steps[list[Heartbeat]]:
         found = yield self._texts.sql(f"select name, beat, lease_s from {{s}}.sessions order by name limit {HEARTBEATS_MAX}")

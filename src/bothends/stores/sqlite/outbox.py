@@ -9,7 +9,7 @@ from typing import Any
 
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.lanes import lane
-from bothends.stores.common.outbox import KEEP, columns, duplicate
+from bothends.stores.common.outbox import columns, duplicate
 from bothends.stores.sqlite.dialect import NOW
 from bothends.stores.steps import Sql, Steps
 
@@ -17,6 +17,8 @@ __all__ = ["ROWS_MAX", "SqliteOutbox"]
 
 ROWS_MAX = 100
 """Rows that one statement adds at most."""
+_IF_NEW = " on conflict do nothing"
+"""Ends an insert of events that may be there already, because their handler runs again."""
 
 _NAMES = (
     "id",
@@ -57,7 +59,7 @@ class SqliteOutbox:
     """Implements ``OutboxSteps``."""
 
     def add(self, rows_added: Sequence[OutboxRow], *, again: bool = False) -> Steps[None]:
-        end = KEEP if again else ""
+        end = _IF_NEW if again else ""
         if len(rows_added) > 1 and not any(row.given_id for row in rows_added):
             for begin in range(0, len(rows_added), ROWS_MAX):
                 some = rows_added[begin : begin + ROWS_MAX]

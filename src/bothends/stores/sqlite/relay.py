@@ -178,9 +178,9 @@ class SqliteRows:
         """Deletes the rows, since only rows that are not done may stay in the outbox."""
         changes = []
         if holds:
-            changes.append(self._texts.change(held_rows("outbox"), **holding(self._texts, holds)))
+            changes.append(self._texts.change(held_rows(self._texts, "outbox"), **holding(self._texts, holds)))
         if delays:
-            changes.append(self._texts.change(delayed_rows(), delays=self._texts.values(delays)))
+            changes.append(self._texts.change(delayed_rows(self._texts), delays=self._texts.values(delays)))
         for segment in segments:
             seqs = [row[_SEQ] for page in segment.pages for row in page]
             if seqs:

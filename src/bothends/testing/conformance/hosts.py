@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from bothends.core.start_markers import Call
 from bothends.stores.common.hosts import News
+from bothends.stores.common.running import Note
 from bothends.stores.rows import EffectKey
 from bothends.testing.conformance.bench import LEASE_S, OTHER, Bench, Work, message
 from bothends.testing.conformance.members import until
@@ -39,6 +40,18 @@ class HostConformance(Bench):
         assert [(one.id, one.call) for one in work.do(work.store.running.begun([consumer]))] == [(marker, call)]
         work.do(work.store.inbox.unmark_start([marker]))
         assert work.do(work.store.running.begun([consumer])) == []
+
+    def test_a_noted_call_is_shown_as_it_was_noted_or_not_at_all(self, work: Work, consumer: int) -> None:
+        """Fails: ``bothends running`` names the wrong message of a batch, or one whose call has ended."""
+        running = work.store.running
+        sessions = work.store.sessions.of("w1")
+        session = work.do(sessions.open(work.connection.driver, LEASE_S))
+        marker = work.do(work.store.inbox.mark_start(consumer, "w1", '[["orders", "m1"], ["orders", "m2"]]'))
+        for call in (Call("orders", "m2", "order.placed", b"17", 1), None):
+            assert work.do(running.note([Note("w1", marker, session, call)]))
+            [begun] = work.do(running.begun([consumer]))
+            assert begun.call in (call, None)
+        work.do(sessions.expire([one for one in work.do(sessions.heartbeats()) if one.session == session]))
 
     def test_only_leases_that_are_still_the_same_are_renewed(
         self, work: Work, workers: Callable[[], Work], consumer: int

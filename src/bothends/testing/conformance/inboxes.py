@@ -18,6 +18,7 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.inbox_types import WAITING_MAX, Entry, StartMarkerGone
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import run_async
+from bothends.system.processes import this_process
 from bothends.testing.clock import table
 from bothends.testing.conformance.bench import KEY, LEASE_S, Bench, Work, concerns, hash_of, message, waiting
 from bothends.testing.conformance.members import until
@@ -223,6 +224,9 @@ class InboxConformance(Bench):
                 before = [one for one in work.do(sessions.heartbeats()) if one.session == session]
                 work.do(sessions.renew([session], LEASE_S))
                 assert (work.do(sessions.expire(before)), work.do(sessions.end_frozen(watch, clock))) == (0, 0), "it is alive"
+            before = [one for one in work.do(sessions.heartbeats()) if one.session == session]
+            work.do(sessions.renew_all(this_process()))
+            assert work.do(sessions.expire(before)) == 0, "its supervisor stands in for it"
             until(lambda: work.do(sessions.end_frozen(watch, clock)), "it is ended")
         assert fresh.result() == {("shop", "m1")}
 

@@ -30,6 +30,7 @@ from bothends.testing.conformance.outboxes import OutboxConformance
 from bothends.testing.conformance.queues import QueueConformance
 from bothends.testing.conformance.relays import LeaseConformance, RowConformance
 from bothends.testing.conformance.sequences import SequenceConformance
+from bothends.testing.conformance.sql_texts import SqlTextConformance
 
 __all__ = ["StoreConformance"]
 
@@ -48,6 +49,7 @@ class StoreConformance(
     SequenceConformance,
     CauseConformance,
     HostConformance,
+    SqlTextConformance,
 ):
     """The tests that every store must pass. The docstring of a test says what its failure means for users."""
 

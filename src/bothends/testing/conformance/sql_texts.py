@@ -1,0 +1,79 @@
+"""Tests of the helpers behind which databases differ in their SQL. Part of ``StoreConformance``."""
+
+from __future__ import annotations
+
+from bothends.stores.dialect import COUNT
+from bothends.stores.steps import Result, Steps
+from bothends.testing.conformance.bench import Bench, Work
+
+__all__ = ["SqlTextConformance"]
+
+_INSERT = "insert into {s}.meta (name, value) values ('a', :value)"
+_INSERT_TWO = _INSERT + ", ('b', :value)"
+
+
+def _stored(work: Work) -> dict[str, str]:
+    return dict(work.rows(work.store.admin.write("select name, value from {s}.meta where name in ('a', 'b')")))
+
+
+class SqlTextConformance(Bench):
+    """Tests of what ``SqlTexts`` and ``AdminSteps`` give to the SQL that all stores share."""
+
+    def test_insert_new_returns_only_new_rows_and_changes_no_other(self, work: Work) -> None:
+        """Fails: a copy of a message counts as new, or it ends the application's transaction."""
+        texts = work.store.admin
+        work.do(texts.insert_new(_INSERT, value="first"))
+        with work.transaction():
+            assert work.do(texts.insert_new(_INSERT, returning="name", value="second")).rows == []
+            assert work.do(texts.insert_new(_INSERT, returning=COUNT, value="second")).count == 0
+            assert work.do(texts.insert_new(_INSERT_TWO, unique="name", returning="name", value="third")).rows == [("b",)]
+        assert _stored(work) == {"a": "first", "b": "third"}
+
+    def test_upsert_inserts_or_updates_and_obeys_its_condition(self, work: Work) -> None:
+        """Fails: reports and counts stay old, or a row is replaced that had to stay."""
+
+        def upsert(insert: str, update: str, value: str) -> Steps[Result]:
+            return work.store.admin.upsert(insert, unique="name", update=update, returning="name, value", value=value)
+
+        assert work.do(upsert(_INSERT, "value = excluded.value", "first")).rows == [("a", "first")]
+        assert sorted(work.do(upsert(_INSERT_TWO, "value = 'both'", "second")).rows) == [("a", "both"), ("b", "second")]
+        assert work.do(upsert(_INSERT, "value = excluded.value where excluded.value = 'other'", "third")).rows == []
+        assert _stored(work) == {"a": "both", "b": "second"}
+
+    def test_the_clause_on_conflict_skips_or_updates(self, work: Work) -> None:
+        """Fails: a relay stops when it repeats a write, or live workers count as gone."""
+        texts = work.store.admin
+        for value in ("first", "second"):
+            work.connection.execute(texts.sql(_INSERT + texts.on_conflict(), value=value))
+        assert _stored(work) == {"a": "first"}
+        work.connection.execute(texts.sql(_INSERT_TWO + texts.on_conflict("name", "value = excluded.value"), value="third"))
+        assert _stored(work) == {"a": "third", "b": "third"}
+
+    def test_change_returning_returns_each_row_that_it_has_matched(self, work: Work) -> None:
+        """Fails: a worker takes a lease or a parked message for its own although another has it, or the reverse."""
+
+        def changed(change: str, value: str) -> list[tuple[str, str]]:
+            return sorted(work.do(work.store.admin.change_returning(change, returning="name, value", value=value)).rows)
+
+        assert changed(_INSERT_TWO, "old") == [("a", "old"), ("b", "old")]
+        update = "update {s}.meta set value = :value where name = 'a' and value = 'old'"
+        assert changed(update, "old") == [("a", "old")], "also a row whose values stay the same"
+        assert changed(update, "new") == [("a", "new")]
+        assert changed(update, "newer") == []
+        assert changed("delete from {s}.meta where value = :value", "old") == [("b", "old")]
+        assert _stored(work) == {"a": "new"}
+
+    def test_values_are_cast_to_each_type(self, work: Work) -> None:
+        """Fails: times, numbers or bodies are stored in another form than the one that is read."""
+        values = {"text": "ž", "int": 7, "bigint": 2**62, "float": 0.1, "boolean": True, "blob": b"\x00\xff"}
+        casts = ", ".join(f"cast(:a_{name} as {{type:{name}}})" for name in values)
+        found = work.rows(work.store.admin.write(f"select {casts}"), **{f"a_{name}": one for name, one in values.items()})
+        assert found == [tuple(values.values())]
+
+    def test_contains_finds_a_part_and_knows_no_wildcards(self, work: Work) -> None:
+        """Fails: a search finds the wrong dead letters, and an operator redrives or discards them."""
+        admin = work.store.admin
+        work.do(admin.insert_new(_INSERT, value="50% Off"))
+        query = admin.write(f"select name from {{s}}.meta where name = 'a' and {admin.contains('value', 'part')}")
+        found = [part for part in ("50", "% O", "Off", "off", "5_", "5%f") if work.rows(query, part=part)]
+        assert found == ["50", "% O", "Off"]
