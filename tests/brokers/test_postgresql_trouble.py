@@ -33,6 +33,7 @@ from tests.brokers.test_postgresql_conformance import sql
 from tests.conftest import fresh_database
 from tests.stores.conftest import prepared
 from tests.waiting import HANG_S, freeze, until
+from tests.wired import relay_hooks
 
 pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.needs("postgresql")]
 
@@ -41,8 +42,10 @@ import sys, threading
 from bothends.brokers import open_broker
 from bothends.relay import Relay, RelaySettings
 from bothends.stores import open_store
+from bothends.wiring import relay_hooks
 settings = RelaySettings(lease_s=2.0, renew_s=0.2, poll_idle_s=0.01)
-Relay(open_store(sys.argv[1]), open_broker(sys.argv[1]), name=sys.argv[2], settings=settings).run(threading.Event())
+relay = Relay(open_store(sys.argv[1]), open_broker(sys.argv[1]), name=sys.argv[2], settings=settings, hooks=relay_hooks)
+relay.run(threading.Event())
 """
 WAITING = (
     "select pid from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock' "
@@ -106,7 +109,9 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
 
         def relay() -> None:
             try:
-                Relay(store, relays, name="relay", settings=RelaySettings(lease_s=LONG_S, poll_idle_s=0.01)).run(stop)
+                Relay(
+                    store, relays, name="relay", settings=RelaySettings(lease_s=LONG_S, poll_idle_s=0.01), hooks=relay_hooks
+                ).run(stop)
             except ConfigError as error:
                 ended.append(error)
 
@@ -208,7 +213,9 @@ def relay_one(database: str, broker_url: str, number: int, *, killed: bool = Fal
 
     add(database, number, number + 1)
     with closing(open_broker(broker_url)) as broker, suppress(Killed):
-        Relay(open_store(database), broker, settings=RelaySettings(lease_s=LONG_S), observe=observe).run(stop)
+        Relay(open_store(database), broker, settings=RelaySettings(lease_s=LONG_S), observe=observe, hooks=relay_hooks).run(
+            stop
+        )
     sql(database, "update bothends.relays set lease_until = now()")
 
 

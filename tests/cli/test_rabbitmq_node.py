@@ -26,6 +26,7 @@ from tests.brokers.test_queue_taking import quorum_queue
 from tests.cli.conftest import Cli
 from tests.cli.every_command import run_every_command
 from tests.waiting import HANG_S, until
+from tests.wired import relay_hooks
 
 pytestmark = pytest.mark.needs("amqp")
 
@@ -95,7 +96,7 @@ def test_a_denied_topic_is_blamed_and_not_its_neighbour(node: RabbitMQNode) -> N
 def relay_starts(database: str, url: str) -> None:
     stop, ready = threading.Event(), threading.Event()
     with closing(open_broker(url)) as broker, ThreadPoolExecutor(1) as pool:
-        ended = pool.submit(Relay(open_store(database), broker).run, stop, ready)
+        ended = pool.submit(Relay(open_store(database), broker, hooks=relay_hooks).run, stop, ready)
         try:
             until(lambda: ready.is_set() or ended.done())
         finally:

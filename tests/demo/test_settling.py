@@ -18,6 +18,7 @@ from bothends.demo.seeded import make_orders
 from bothends.relay import Relay, RelaySettings
 from bothends.relay.events import SourceChanged
 from tests.waiting import HANG_S, until
+from tests.wired import relay_hooks
 
 ORDERS = make_orders(5, 40)
 
@@ -26,7 +27,7 @@ def relay_all(deployment: Deployment) -> None:
     """An ordinary relay, until the outbox is empty."""
     broker = open_broker(deployment.broker_url)
     stop = threading.Event()
-    relay = Relay(deployment.store("orders"), broker, settings=RelaySettings(lease_s=3600))
+    relay = Relay(deployment.store("orders"), broker, settings=RelaySettings(lease_s=3600), hooks=relay_hooks)
     thread = threading.Thread(target=relay.run, args=(stop,))
     thread.start()
     try:
@@ -119,7 +120,13 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
         if isinstance(record, SourceChanged) and record.source == source:
             reads.set()
 
-    relay = Relay(deployment.store("orders"), broker, settings=RelaySettings(source=source, lease_s=3600), observe=observe)
+    relay = Relay(
+        deployment.store("orders"),
+        broker,
+        settings=RelaySettings(source=source, lease_s=3600),
+        observe=observe,
+        hooks=relay_hooks,
+    )
     thread = threading.Thread(target=relay.run, args=(stop,))
     thread.start()
     try:

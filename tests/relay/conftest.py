@@ -19,7 +19,6 @@ from typing import Any, TypeVar
 
 import pytest
 
-from bothends import wiring
 from bothends.brokers import open_broker
 from bothends.config.settings import Source
 from bothends.core.backoff import Backoff
@@ -41,6 +40,7 @@ from tests.relay.simulated import Stage, staged
 from tests.relay.unruly import Unruly
 from tests.suite.services import needed_by
 from tests.waiting import HANG_S, until
+from tests.wired import relay_hooks
 
 QUICK = Retry(attempts=3, first_s=0.02, factor=1.0, then="hold")
 NEVER_S = 3600.0
@@ -88,8 +88,7 @@ class Running:
         self._rig = rig
         self._address = database_of(rig.store.url, rig.store.schema), settings.runtime_dir
         store: Any = SimulatedStore(rig.store, rig.stage.simulation) if rig.stage else rig.store
-        hooks = {"hooks": wiring.relay_hooks} if settings.keeps else {}
-        self.relay = Relay(store, rig.broker, name=name, settings=settings, observe=self.events.append, **hooks)
+        self.relay = Relay(store, rig.broker, name=name, settings=settings, observe=self.events.append, hooks=relay_hooks)
         self.stopping, self.ready = Stopping(), threading.Event()
         self.error: BaseException | None = None
         if rig.stage:

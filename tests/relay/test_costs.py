@@ -16,6 +16,7 @@ from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.postgresql.relay_connection import RelayExecutor
 from bothends.stores.steps import Result, Sql
 from tests.relay.conftest import NEVER_S, Rig
+from tests.wired import write_manifests_every
 
 
 @pytest.fixture
@@ -143,6 +144,7 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
     for name in ("lease._ROTATE_S", "table_source._TOUCH_S", "wal.source.WATCH_S", "wal.source.BUDGET_S"):
         rig.haste.setattr(f"bothends.relay.{name}", NEVER_S)
     rig.haste.setattr("bothends.relay.wal.reader.STORE_IDLE_S", NEVER_S)
+    write_manifests_every(rig.haste, NEVER_S)
     rig.add("t", b"k", b"next month", due_in_s=720 * NEVER_S)
     poll_s = NEVER_S if source == "pg" else 0.01
     started = [rig.start(poll_idle_s=poll_s, poll_busy_s=poll_s, renew_s=0.02) for _ in range(relays)]
@@ -159,7 +161,7 @@ def test_a_poll_that_finds_nothing_is_one_statement(pg: Rig, sent: list[str], mo
     plain = Fetcher.next
     monkeypatch.setattr(Fetcher, "next", lambda self: (polls.append(len(sent)), plain(self))[1])
     pg.haste.setattr("bothends.relay.table_source._TOUCH_S", NEVER_S)
-    pg.haste.setattr("bothends.verification.manifest_writer.EVERY_S", NEVER_S)
+    write_manifests_every(pg.haste, NEVER_S)
     pg.haste.setattr("bothends.relay.retries._WORK_S", 0.001)
     relay = pg.start(renew_s=NEVER_S / 4)
     pg.until(lambda: len(polls) > 20)

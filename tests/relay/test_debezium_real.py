@@ -25,6 +25,7 @@ from bothends.stores.schema import apply
 from bothends.worker import Worker
 from tests.relay.debezium_page import BLOCKS, follow, slot_of, sql, waiting
 from tests.waiting import HANG_S, until
+from tests.wired import relay_hooks
 
 PARTITIONS = 3
 KEYS = [f"kö {n}" for n in range(10)]
@@ -135,7 +136,7 @@ class Site:
         until(lambda: not sql(self.database, in_use))
 
     def relay(self) -> Relay:
-        return Relay(self.store, self.broker, settings=RelaySettings(source="poll"))
+        return Relay(self.store, self.broker, settings=RelaySettings(source="poll"), hooks=relay_hooks)
 
 
 @contextmanager

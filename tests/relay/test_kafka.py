@@ -26,14 +26,17 @@ from bothends.stores.schema import apply
 from tests.conftest import fresh_database
 from tests.relay.conftest import NEVER_S
 from tests.waiting import HANG_S, until
+from tests.wired import HAS_VERIFICATION, relay_hooks
 
 MAIN = f"""
 import sys, threading
+from bothends import wiring
 from bothends.brokers import open_broker
 from bothends.relay import Relay, RelaySettings
 from bothends.stores import open_store
 settings = RelaySettings(lease_s={NEVER_S}, renew_s=0.2, batch_max=200, poll_idle_s=0.01)
-Relay(open_store(sys.argv[1]), open_broker(sys.argv[2]), name=sys.argv[3], settings=settings).run(threading.Event())
+hooks = dict(hooks=wiring.relay_hooks) if {HAS_VERIFICATION} else dict()
+Relay(open_store(sys.argv[1]), open_broker(sys.argv[2]), name=sys.argv[3], settings=settings, **hooks).run(threading.Event())
 """
 PARTITIONS = 4
 INSERT = (
@@ -168,7 +171,9 @@ def relaying(store: Store, kafka: Kafka, **settings: Any) -> Iterator[list[objec
     seen: list[object] = []
     stop = threading.Event()
     patient = RelaySettings(poll_idle_s=0.01, lease_s=NEVER_S, silence_s=NEVER_S, **settings)
-    thread = threading.Thread(target=Relay(store, kafka.broker, settings=patient, observe=seen.append).run, args=(stop,))
+    thread = threading.Thread(
+        target=Relay(store, kafka.broker, settings=patient, observe=seen.append, hooks=relay_hooks).run, args=(stop,)
+    )
     thread.start()
     try:
         yield seen

@@ -20,6 +20,7 @@ from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from tests.conftest import fresh_database
 from tests.relay.conftest import NEVER_S, Rig
+from tests.wired import relay_hooks
 
 
 def lanes(rig: Rig) -> list[int]:
@@ -254,7 +255,7 @@ def test_a_relay_that_is_fenced_again_and_again_pauses_longer_each_time(sqlite: 
 
     pauses: list[float] = []
     terms: list[object] = []
-    relay = Relay(sqlite.store, sqlite.broker, observe=terms.append)
+    relay = Relay(sqlite.store, sqlite.broker, observe=terms.append, hooks=relay_hooks)
     monkeypatch.setattr(relay, "_run_lease", fenced)
     relay.run(Stop())
     assert len(terms) == 7, "the first time it registers again at once"

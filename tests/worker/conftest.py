@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+import tests.wired  # noqa: F401  (for the relays of the test kit and the explorer)
 from bothends import Service, event, upcast
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker

@@ -14,6 +14,7 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
 from tests.waiting import HANG_S, until
+from tests.wired import relay_hooks
 from tests.worker.conftest import Desk, Placed, attentive
 from tests.worker.working import Run, fast_time, join, publish
 
@@ -99,7 +100,7 @@ def test_a_dead_letter_goes_to_its_topic_and_comes_back(desk: Desk, broker: Brok
     desk.declare(handler, topic=topic, dead_letter_topic=dead)
     publish(broker, desk, [("1", "a"), ("2", "b")], topic)
     stop = threading.Event()
-    relay = Relay(desk.store, broker, name="relay", settings=RelaySettings(adopt=True))
+    relay = Relay(desk.store, broker, name="relay", settings=RelaySettings(adopt=True), hooks=relay_hooks)
     relaying = threading.Thread(target=relay.run, args=(stop, threading.Event()), daemon=True)
     relaying.start()
     run = Run(desk, broker)

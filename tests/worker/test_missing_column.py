@@ -12,6 +12,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.relay import Relay
 from bothends.telemetry import outages
 from tests.waiting import until
+from tests.wired import relay_hooks
 from tests.worker.conftest import TOPIC
 from tests.worker.working import Run, fast_time, lag, publish, working
 
@@ -69,7 +70,7 @@ def test_a_worker_that_runs_stops_and_no_message_is_charged(desk, broker, withou
 
 def test_a_relay_does_not_start(desk, broker, without):
     with without("held", "owner_request") as refused, refused:
-        Relay(desk.store, broker).run(threading.Event())
+        Relay(desk.store, broker, hooks=relay_hooks).run(threading.Event())
 
 
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)

@@ -1,5 +1,7 @@
 """A relay does not wait for the insert of kept events, but records nothing as done before it has succeeded."""
 
+# ruff: noqa: F811
+
 from contextlib import closing
 from hashlib import sha256
 
@@ -12,6 +14,7 @@ from bothends.relay.events import SourceChanged, StoreLost
 from bothends.relay.records import BODY
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
+from tests.relay.conftest import pg, pg_store, rig_of  # noqa: F401
 
 FAILS_ONCE = [
     "create sequence inserts",

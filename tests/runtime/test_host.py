@@ -1,0 +1,226 @@
+"""What a whole process costs, whose consumers share one host, one verifier and one purger."""
+
+# ruff: noqa: F811
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+import traceback
+import uuid
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import msgspec
+import pytest
+
+from bothends import Service
+from bothends.app import observed, of
+from bothends.brokers.contract import Broker, Outgoing
+from bothends.codecs import manifests
+from bothends.errors import StoreUnavailable
+from bothends.repairs.retentions import retentions_beside
+from bothends.runtime.assembly import Assembly
+from bothends.runtime.purger import Purger
+from bothends.stores import Store
+from bothends.stores.postgresql import PostgresqlStore
+from bothends.stores.steps import Sql
+from bothends.verification import verifier
+from bothends.verification.verifier import Verifier
+from bothends.worker import Worker, host_connections
+from bothends.worker.host import Host
+from bothends.worker.suspect_isolation import Isolation
+from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
+from tests.waiting import HANG_S, until
+from tests.worker.conftest import (
+    TOPIC,
+    Desk,
+    Placed,
+    pg_store,  # noqa: F401
+    prepared,
+)
+from tests.worker.simulated import Stage, staged
+from tests.worker.test_host import broker, desk  # noqa: F401
+
+STATEMENTS_MAX = 270
+"""In an idle minute."""
+
+
+def is_for_handlers() -> bool:
+    """Returns whether the connection that is being opened is one for handlers, which have a budget of their own."""
+    return any("/handling/" in frame.filename for frame in traceback.extract_stack())
+
+
+class Counted(SimulatedStore):
+    """Counts statements, and the connections that are open at once."""
+
+    def __init__(self, inner: Store, stage: Stage) -> None:
+        super().__init__(inner, stage)
+        self.statements: Counter[str] = Counter()
+        self.connections: list[SimulatedConnection] = []
+        self.most = 0
+
+    def connect(self, **options: Any) -> SimulatedConnection:
+        def counted(name: str, method: Callable[..., Any], *statement: Sql) -> Any:
+            self.statements[" ".join(statement[0].text.split())[:100] if statement else name] += 1
+            return method(*statement)
+
+        connection = super().connect(**options)
+        if is_for_handlers():
+            return connection
+        for name in ("execute", "begin", "commit"):
+            setattr(connection, name, partial(counted, name, getattr(connection, name)))
+        self.connections = [*filter(SimulatedConnection.usable, self.connections), connection]
+        self.most = max(self.most, len(self.connections))
+        return connection
+
+
+@contextmanager
+def simulated_process(desk: Desk, broker: Broker, consumers: int, jobs: int = 0) -> Iterator[Counted]:
+    """Runs workers, their verifier and a purger with the default intervals, on simulated time."""
+    service = Service(desk.service.name, database=desk.store.url, broker=broker.url)
+    for number in range(consumers):
+        service.consumer(f"c{number}", concurrency=1).handle(Placed)(lambda event, ctx: None)
+    for number in range(jobs):
+        service.job(f"j{number}", cron="0 0 29 2 *")(lambda run, ctx: None)
+    app, stop, aged_s = of(service), threading.Event(), [0.0]
+
+    def age(seconds: float) -> None:
+        aged_s[0] += seconds
+        if aged_s[0] >= 1:
+            aged_s[0] -= 1
+            desk.sql(
+                "update bothends.consumers set seen_at = seen_at - interval '1 s' "
+                "where id in (select id from bothends.consumers for update skip locked)"
+            )
+
+    with pytest.MonkeyPatch.context() as patch, staged() as stage:
+        patch.setattr(verifier, "threading", Threading)
+        patch.setattr(verifier, "_POLL_S", 1.0)
+        patch.setattr("bothends.worker.worker._IDLE_POLL_S", 5.0)
+        stage.on_forward = age
+        store: Any = Counted(desk.store, stage)
+        host, mine = Host(store), list(app.consumers(None, ()))
+        workers = [Worker(one, store, broker, host=host, isolation=Isolation()) for one in mine]
+        one_for_all = Verifier(workers[0])
+        for worker in workers[1:consumers]:
+            one_for_all.add(worker)
+        settings = replace(app.settings[service.name], purge_grace_s=0.0)
+        purger = Purger(store, broker, mine, settings, retentions_beside(app, service), host.connect)
+        for part in (*workers, one_for_all, purger):
+            stage.start("thread", lambda _, part=part: part.run(stop, threading.Event()))
+        yield store
+
+
+def idle_minute(store: Counted, meanwhile: Callable[[], None] = lambda: None) -> int:
+    for _ in range(2):  # the first one has the start
+        store.statements.clear()
+        for _ in range(2):
+            meanwhile()
+            time.sleep(manifests.HEARTBEAT_S + 0.1)
+    print(f"{store.statements.total()} statements in an idle minute, on at most {store.most} connections")
+    assert any("inbox" in text for text in store.statements), "the purge is part of it"
+    return store.statements.total()
+
+
+@pytest.mark.parametrize(("consumers", "jobs"), [(1, 0), (25, 5)], ids=["1", "30"])
+def test_an_idle_process_costs_the_same_however_many_consumers_it_has(
+    desk: Desk, broker: Broker, consumers: int, jobs: int
+) -> None:
+    with simulated_process(desk, broker, consumers, jobs) as store:
+        assert idle_minute(store) <= STATEMENTS_MAX, store.statements.most_common(5)
+        assert store.most == 2
+        alive = "select count(*) from bothends.consumers where service = :name and seen_at > now() - interval '15 s'"
+        assert desk.sql(alive, name=desk.service.name) == [(consumers + jobs,)]
+
+
+def test_so_it_does_with_the_manifests_of_a_quiet_topic(desk: Desk, broker: Broker) -> None:
+    topic, began, numbers = manifests.topic_for(TOPIC), time.time() - 10, iter(range(1, 100))
+
+    def heartbeat() -> None:
+        number = next(numbers)
+        manifest = manifests.Manifest(
+            "shop", TOPIC, "outbox", "e", number, began=began, until=began + number, sent=0.0, pages=[]
+        )
+        publisher = broker.publisher("test")
+        publisher.send(1, [Outgoing(topic, None, msgspec.json.encode(manifest), [])])
+        until(lambda: publisher.poll(0.0))
+        publisher.close(0.0)
+
+    broker.create_topic(topic, 1)
+    with simulated_process(desk, broker, 30) as store:
+        assert idle_minute(store, heartbeat) <= STATEMENTS_MAX, store.statements.most_common(5)
+        assert store.most == 2
+    heard = "select number, gaps, count(*) from bothends.sources s join bothends.consumers c on c.id = s.consumer"
+    assert desk.sql(f"{heard} where service = :name group by 1, 2", name=desk.service.name) == [(4, "[]", 30)]
+
+
+def test_the_broker_is_asked_for_manifests_once_for_each_topic(
+    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked, ask = list[str](), broker.topic
+    monkeypatch.setattr(broker, "topic", lambda name: (asked.append(name), ask(name))[1])
+    with simulated_process(desk, broker, 5) as store:
+        idle_minute(store, lambda: None if store.statements.total() else asked.clear())
+    assert asked == [manifests.topic_for(TOPIC)] * 2
+
+
+def test_the_services_of_one_database_share_a_host(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    opened, most, purges = list[Any](), [0], Counter[Purger]()
+    connect, purge = PostgresqlStore.connect, Purger._once
+
+    def counted(store: PostgresqlStore, **options: Any) -> Any:
+        connection = connect(store, **options)
+        if not is_for_handlers():
+            opened.append(connection.driver)
+            most[0] = max(most[0], sum(not one.closed for one in opened))
+        return connection
+
+    async def run(services: Sequence[Service]) -> tuple[int, Counter[str]]:
+        async with Assembly(observed(*services), asyncio.Event()).threads(
+            {"role": "work", "stop_timeout_s": HANG_S}
+        ) as threads:
+            threads.start()
+            try:
+                await asyncio.to_thread(until, lambda: threads.is_ready() and min(purges.values(), default=0) > 1)
+                return most[0], Counter(thread.name for thread in threading.enumerate())
+            finally:
+                assert await asyncio.to_thread(threads.stop, HANG_S)
+
+    prepared(pg_database)
+    monkeypatch.setattr(PostgresqlStore, "connect", counted)
+    monkeypatch.setattr(Purger, "_once", lambda purger, stop: (purge(purger, stop), purges.update([purger])))
+    monkeypatch.setattr(host_connections, "_SLOW_S", HANG_S)
+    monkeypatch.setattr(host_connections, "_AGAIN_S", 0.0)
+    for name, value in {"CREATE_TOPICS": "true", "PURGE_GRACE_S": "0", "PURGE_INTERVAL_S": "1", "LEASE_S": "60"}.items():
+        monkeypatch.setenv(f"BOTHENDS_{name}", value)
+    url = f"memory://{uuid.uuid4().hex}"
+    services = [Service(f"s{number}", database=pg_database, broker=url) for number in range(3)]
+    for service in services:
+        for number in range(10):
+            service.consumer(f"c{number}", concurrency=1).handle(Placed)(lambda event, ctx: None)
+    connections, threads = asyncio.run(run(services))
+    assert connections == 2
+    assert [threads[f"bothends-{name}"] for name in ("pulse", "chores", "clock", "manifests")] == [1] * 4
+    until(lambda: all(one.closed for one in opened))
+
+
+def test_consumers_that_wait_for_the_database_try_it_together(desk: Desk, broker: Broker) -> None:
+    tries = list[object]()
+
+    def away(**options: object) -> None:
+        tries.append(options)
+        time.sleep(5.0)
+        raise StoreUnavailable("no answer")
+
+    with simulated_process(desk, broker, 30) as store:
+        store.connect = away  # type: ignore[method-assign, assignment]
+        time.sleep(20.0)
+        assert len(tries) == 4
+        del store.connect
+        until(lambda: desk.sql("select count(*) from bothends.consumers where service = :s", s=desk.service.name) == [(30,)])

@@ -1,0 +1,24 @@
+"""Gives the relays of tests the features that the product's have.
+
+The tests of the engine must also pass with ``verification/`` deleted. Relays then get hooks that do nothing, also those of
+the test kit and the explorer. Tests of whole processes need that folder, so none is in ``tests/relay`` or ``tests/worker``.
+"""
+
+from pathlib import Path
+
+import pytest
+
+from bothends import wiring
+from bothends.relay.hooks import RelayHooks
+
+HAS_VERIFICATION = (Path(wiring.__file__).parent / "verification" / "__init__.py").exists()
+
+if not HAS_VERIFICATION:
+    wiring.relay_hooks = lambda store, pipeline: RelayHooks()
+
+relay_hooks = wiring.relay_hooks
+
+
+def write_manifests_every(patch: pytest.MonkeyPatch, seconds: float) -> None:
+    if HAS_VERIFICATION:
+        patch.setattr("bothends.verification.manifest_writer.EVERY_S", seconds)
