@@ -6,9 +6,9 @@ is remembered, since SQLAlchemy calls it when a flush has failed, and handlers c
 rolls back itself. A COMMIT or ROLLBACK written as SQL is noticed in another way: on SQLite an authorizer sees each statement,
 on PostgreSQL a deferred trigger and the transaction's id show it.
 
-Emitted events are kept, and written with one statement at the transaction's end. They are written earlier before a
+Emitted events are buffered, and written with one statement at the transaction's end. They are written earlier before a
 statement that may begin or end a savepoint, so that its rollback takes back its own events; and before a statement that
-adds an event itself, so that events keep their order. Settings that a handler changes are reset after its run.
+adds an event itself, so that events stay in order. Settings that a handler changes are reset after its run.
 """
 
 from __future__ import annotations
@@ -147,7 +147,10 @@ class Guard:
     ) -> None:
         """Remembers the connection's settings. Must be called once the connection is as each handler should find it.
         ``driver`` is what handlers get, ``add`` writes emitted events, and ``ask`` runs steps on this connection."""
-        self.emitted, self._add_events, self._execute_steps, self._owner_pid = [], add, ask, os.getpid()
+        self.emitted = []
+        self._add_events = add
+        self._execute_steps = ask
+        self._owner_pid = os.getpid()
         self._read_attributes = attrgetter(*self._attribute_names)
         self._saved_attributes = self._read_attributes(self)
 
@@ -239,7 +242,7 @@ class Guard:
 
     def check_caller(self) -> None:
         """Raises RuntimeError in a process that a handler has forked, since the connection belongs to the parent. Raises
-        EffectNotAllowed in a task that has outlived its handler, and for code that has kept the connection beyond its loan."""
+        EffectNotAllowed in a task that has outlived its handler, and for code that uses the connection beyond its loan."""
         if (run := RUNNING.get()) is not None and run.over:
             raise too_late(
                 "a task uses the worker's connection after the handler has returned or failed: use asyncio.TaskGroup, which "

@@ -43,9 +43,10 @@ def _await_step_by_step(coroutine: Coroutine[Any, Any, None], run: Callable[...,
         except StopIteration:
             return
         finally:
-            given = None  # an error's traceback would hold this frame, and so itself
+            given = None  # an error's traceback would refer to this frame, and so itself
         try:
-            step, given = coroutine.send, (yield waited_for)
+            given = yield waited_for
+            step = coroutine.send
         except BaseException as error:
             step = coroutine.throw
             given = error
@@ -58,7 +59,8 @@ def _has_lost_transaction(guard: Guard) -> bool:
 class AsyncRunner(RunnerCore[AsyncConnection]):
     """Runs coroutine handlers. All calls must be made on one event loop, ``cancel`` and ``close`` included."""
 
-    is_async, contexts = True, (WatchedContext, AsyncBatchContext)
+    is_async = True
+    contexts = (WatchedContext, AsyncBatchContext)
 
     cancelled = False
     """Whether ``cancel`` has ended the current work, so that the handler is not taken for the cause."""
@@ -66,7 +68,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     """The processor time of all its commands and handlers, without that of the loop's other tasks."""
     _task: asyncio.Task[Any] | None = None
     _timeout: asyncio.Timeout | None = None
-    """That of the latest run."""
+    """The timeout of the latest run."""
     _timer: asyncio.TimerHandle | None = None
     """Ends that run at its deadline, while it lasts."""
 
@@ -123,7 +125,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         return Released("the process is stopping, or the partition was given up")
 
     async def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
-        """A coroutine is cancelled at its timeout, so it names no culprits, and its work never goes to another thread.
+        """Awaits a handler. It is cancelled at its timeout, so it names no culprits, and its work never goes to another thread.
 
         Once it is cancelled, the errors of its clean-up and the state of its transaction are not its fault."""
         if not self.permit.enter(()):
@@ -134,7 +136,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             async with limit:
                 self._start_timer(timeout_s)
                 try:
-                    # A task would have a context of its own too, at the cost of two turns of the event loop.
+                    # A task would have a context of its own too, at the cost of two iterations of the event loop.
                     await _await_step_by_step(self._call_and_finish(call, orm), create_run_context(self.group, culprits).run)
                 finally:
                     self._end_run()

@@ -20,7 +20,7 @@ __all__ = ["create_run_context", "report_dead"]
 def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context:
     """Returns the context for one run. The next message must not see what this one sets.
 
-    A copy is not enough for libraries that keep an object in their variable and change it in place."""
+    A copy is not enough for libraries that store an object in their variable and change it in place."""
     context = copy_context()
     context.run(decimal.setcontext, decimal.getcontext().copy())
     if (reporting := sentry.active()) is not None:
@@ -35,7 +35,8 @@ def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context
 def report_dead(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[Delivery]) -> None:
     """Reports those that are dead letters now, each in the scopes of its last run. Their outcomes must be committed."""
     for one in deliveries:
-        scopes, error, one.scopes, one.error = one.scopes, one.error, None, None
+        scopes, one.scopes = one.scopes, None
+        error, one.error = one.error, None
         if one.outcome in (Outcome.DEAD, Outcome.CONFLICT):
             reason, said, fingerprint = one.why
             with sentry.guarded():

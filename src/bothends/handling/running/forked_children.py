@@ -22,7 +22,7 @@ def end_if_forked(process: int) -> None:
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
     elif error is not None:
         traceback.print_exception(error)
-    with contextlib.suppress(Exception):  # a closed stream must not keep the child alive
+    with contextlib.suppress(Exception):  # a closed stream must not stop the child from ending
         sys.stdout.flush()
         sys.stderr.flush()
     os._exit(code & 0xFF)

@@ -143,7 +143,8 @@ class HandlerScope:
 
     def reply(self, answer: object) -> None:
         self._require_handler_running("reply()")
-        handler, (source, id) = self._delivery.handler, self._delivery.name
+        handler = self._delivery.handler
+        source, id = self._delivery.name
         if handler is None or not handler.event.command:
             raise EffectNotAllowed("ctx.reply in the handler of an event, which has no caller: declare its class with @command")
         if self._replied:
@@ -379,8 +380,8 @@ class EffectsScope(HandlerScope):
         return self._attached.orm.given(self._attached.connection.driver)
 
     def _end_read_transaction(self) -> Calls[None]:
-        """Goes to its end even if it is cancelled, or else the connection is never lent again: it may be read-only still, or
-        known to the ORM."""
+        """Ends the transaction of ``ctx.reading()``, even if it is cancelled meanwhile. If that fails, the connection is never
+        lent again: it may be read-only still, or known to the ORM."""
         self._is_reading = False
         try:
             yield from self._roll_back_read_transaction()
@@ -392,7 +393,7 @@ class EffectsScope(HandlerScope):
             raise
 
     def _roll_back_read_transaction(self) -> Calls[None]:
-        """May be repeated."""
+        """Rolls back, and makes the connection writable again. May be repeated."""
         yield self._attached.orm.release
         yield self._attached.connection.rollback
         yield partial(self._attached.orm.leave, committed=False)

@@ -71,13 +71,13 @@ def _track_coroutine(what: str, made: T) -> T:
     if run is not None and not run.over:
         expected = run.expected
         expected.append((what, made))
-        if (count := len(expected)) >= _PRUNE_MIN and count.bit_count() == 1:  # at each doubling, which keeps the cost linear
+        if (count := len(expected)) >= _PRUNE_MIN and count.bit_count() == 1:  # at each doubling, so that the cost is linear
             expected[:] = [one for one in expected if _get_coroutine_state(one[1]) != inspect.CORO_CLOSED]
     return made
 
 
 def close_unawaited(expected: list[tuple[str, Any]]) -> NotAwaited | None:
-    """Forgets the coroutines at the end of a run. Returns an error if one was not awaited."""
+    """Closes the coroutines that never began, at the end of a run. Returns an error if one was not awaited."""
     names = set()
     for what, one in expected:
         if (state := _get_coroutine_state(one)) != inspect.CORO_CLOSED:
@@ -116,7 +116,8 @@ def watch_dropped() -> None:
 
 
 def _uses_objects_of_run(run: object, coroutine: Any) -> bool:
-    """Looks at a coroutine's arguments and their attributes, without running any code of theirs."""
+    """Returns whether a coroutine was given the run's context, or a watched session or connection. Looks at its arguments and
+    their attributes, without executing any code of theirs."""
     frame = coroutine.cr_frame
     if frame is None or frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARIES:
         return False

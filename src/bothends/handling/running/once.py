@@ -256,7 +256,7 @@ def _check_signature(name: str, call: Callable[[str], Any]) -> None:
 
 
 def _build_unknown_outcome_error(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
-    """``error`` is what the call has ended with, redacted."""
+    """Returns the error that asks an operator to decide. ``error`` is what the call has ended with, redacted."""
     quoted = (error or "")[:_QUOTED_MAX]
     if quoted.startswith(_UNFIT):
         return OutcomeUnknown(

@@ -15,7 +15,7 @@ __all__ = ["Permit"]
 
 
 class Permit:
-    """Allows everything, as the test kit and the explorer need. A worker's is ``worker.permit.ThreadPermit``.
+    """Allows everything, as the test kit and the explorer need. A worker's is in ``worker/slot_permit.py``.
 
     No method may block, since a coroutine's runner calls them on its event loop."""
 
@@ -44,7 +44,7 @@ class Permit:
         return True
 
     def left_s(self) -> float:
-        """Returns the seconds that user code has after its deadline, because another handler has kept it from running."""
+        """Returns the seconds that user code has after its deadline, because another handler has blocked it."""
         return 0.0
 
     def may_commit(self) -> bool:

@@ -24,7 +24,8 @@ __all__ = ["Runner"]
 class Runner(RunnerCore[Connection]):
     """Runs synchronous handlers. One thread must make all calls, ``close`` included."""
 
-    is_async, contexts = False, (Context, BatchContext)
+    is_async = False
+    contexts = (Context, BatchContext)
 
     def drive(self, commands: Commands[None]) -> None:
         """Carries out ``commands``. Raises StoreUnavailable, Released, Abandoned.
@@ -60,7 +61,8 @@ class Runner(RunnerCore[Connection]):
         guard.note_thread()
 
     def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
-        """Python cannot end a thread. So the poll thread watches the time, and ``leave`` tells whether it was first."""
+        """Calls a handler. Python cannot end a thread, so the poll thread watches the time, and ``leave`` tells whether it
+        was first."""
         run_in_context = create_run_context(self.group, culprits).run
         if not self.permit.enter(culprits):
             raise Released("the process is stopping, or too many handlers are stuck")

@@ -1,7 +1,8 @@
-"""Gives a runner its connection: one that it keeps, or one that it borrows for as long as it needs it.
+"""Gives a runner its connection: one that it owns, or one that it borrows for as long as it needs it.
 
-A borrowed connection is *held* by the runner's commands, and by each statement and ``ctx.reading()`` of a handler with
-``effects=True``, which may make several calls at once. It goes back when nothing holds it, but only if it is as it was lent.
+A borrowed connection is *acquired* by its users: the runner's commands, and each statement and ``ctx.reading()`` of a handler
+with ``effects=True``, which may make several calls at once. It goes back when all have released it, but only if it is as it was
+lent.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
 
 @dataclass(frozen=True, slots=True)
 class AttachedConnection(Generic[K]):
-    """An open connection, with what belongs to it."""
+    """An open connection with its guard, and the ORM that is attached to it."""
 
     connection: K
     guard: Guard
@@ -53,7 +54,7 @@ class Borrower(Protocol):
     runner is asynchronous."""
 
     def lock(self) -> Awaitable[object] | object:
-        """Keeps the handler's other threads and tasks from this borrower until ``unlock``."""
+        """Locks the handler's other threads and tasks out of this borrower until ``unlock``."""
 
     def unlock(self) -> None: ...
 
@@ -82,11 +83,11 @@ class Borrower(Protocol):
         """Ends the loan, if there is one."""
 
     def closing(self) -> AbstractContextManager[object]:
-        """Surrounds the closing of the loan's connection, and ends that loan. Another holder may get a new one meanwhile."""
+        """Surrounds the closing of the loan's connection, and ends that loan. Another user may get a new one meanwhile."""
 
 
 class ConnectionOwner(ABC, Generic[K]):
-    """Owns one connection at a time, and replaces a lost one. Without a ``borrower`` it keeps that connection."""
+    """Owns one connection at a time, and replaces a lost one. Without a ``borrower`` it never gives that connection away."""
 
     is_async: ClassVar[bool]
 
@@ -100,11 +101,11 @@ class ConnectionOwner(ABC, Generic[K]):
         self._orm: Orm | None = None
         """Goes from one borrowed connection to the next, so that a run can. It ends with a connection that is closed."""
         self._connection_users: list[None] = []
-        """Counts what holds the borrowed connection. A list, since several threads may change it."""
+        """Counts the users that have acquired the borrowed connection. A list, since several threads may change it."""
         self._must_borrow = borrower is not None
-        """Whether the commands hold no connection, so that the next one which needs it must borrow it."""
+        """Whether the commands have released the connection, so that the next one which needs it must borrow it."""
         self._commands_ended = False
-        """Whether the last command is done, so that only what a handler has left running may hold a connection."""
+        """Whether the last command is done, so that only what a handler has left running may use a connection."""
         self._is_before_begin = False
         """Whether a handler with ``effects=True`` runs, and has not begun its transaction."""
 
@@ -128,7 +129,7 @@ class ConnectionOwner(ABC, Generic[K]):
         """Surrounds time that does not count for a running handler's ``timeout_s``."""
         return nullcontext()
 
-    # Keeping or borrowing
+    # Owning or borrowing
 
     @property
     def connection(self) -> K | None:
@@ -152,7 +153,7 @@ class ConnectionOwner(ABC, Generic[K]):
             yield from self._set_up_connection((yield from self._open_connection()))
 
     def _acquire_for_commands(self) -> Calls[AttachedConnection[K]]:
-        """Returns the connection for a command, and lets the commands hold it."""
+        """Returns the connection for a command, and acquires it for the commands that follow."""
         if self._must_borrow:
             yield from self.acquire_connection()
             self._must_borrow = False
@@ -164,7 +165,7 @@ class ConnectionOwner(ABC, Generic[K]):
         """Returns the connection, which stays with this runner until ``release_connection``. Raises as ``connect``
         does."""
         if (borrower := self._borrower) is not None:
-            self._connection_users.append(None)  # first, so that another holder cannot give it back meanwhile
+            self._connection_users.append(None)  # first, so that another user cannot give it back meanwhile
             try:
                 yield borrower.lock
                 try:
@@ -196,7 +197,7 @@ class ConnectionOwner(ABC, Generic[K]):
             borrower.unlock()
 
     def _release_for_commands(self) -> Calls[None]:
-        """Lets go of the connection that the commands hold."""
+        """Releases the connection that the commands have acquired."""
         if self._borrower is not None and not self._must_borrow:
             self._must_borrow = True
             yield from self.release_connection()
@@ -315,7 +316,8 @@ class ConnectionOwner(ABC, Generic[K]):
 
     def _close_connection(self) -> Calls[None]:
         closing = nullcontext() if self._borrower is None else self._borrower.closing()  # while no other loan can begin
-        attached, orm, self.attached, self._orm = self.attached, self._orm, None, None
+        attached, self.attached = self.attached, None
+        orm, self._orm = self._orm, None
         if self._borrower is not None and not self._must_borrow:
             self._must_borrow = True
             self._connection_users.pop()
@@ -331,8 +333,8 @@ class ConnectionOwner(ABC, Generic[K]):
 
     def _reconnect(self, old: AttachedConnection[K]) -> Calls[None]:
         """Replaces the connection after a handler has left something that cannot be reset: settings of SQLite, or objects
-        in a session of PostgreSQL. One that is kept must be closed last, since a database in memory vanishes with its
-        last connection."""
+        in a session of PostgreSQL. One that is not borrowed must be closed last, since a database in memory vanishes with
+        its last connection."""
         if self._borrower is not None:
             yield from self._close_connection()
             return

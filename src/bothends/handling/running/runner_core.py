@@ -234,7 +234,7 @@ class RunnerCore(ConnectionOwner[K]):
     # Other commands
 
     def _execute_command(self, command: Command) -> Calls[Any]:
-        """Carries out any command. ``perform`` has a shorter way for the frequent ones, while it holds a connection."""
+        """Carries out any command. ``perform`` has a shorter way for the frequent ones, while it has a connection."""
         if command is Control.FENCE:
             if self.permit.may_begin():
                 return True
@@ -291,7 +291,7 @@ class RunnerCore(ConnectionOwner[K]):
         if guard.changed_settings or guard.left_session_state:
             yield from self._reconnect(attached)
         elif not attached.connection.usable():
-            yield from self._close_connection()  # a task that a handler left running may hold the driver's lock for ever
+            yield from self._close_connection()  # a task that a handler left running may own the driver's lock for ever
 
 
 def _choose_run_error(raised: BaseException | None, guard: Guard) -> BaseException | None:

@@ -94,7 +94,7 @@ def _set_up_engine(engine: Engine) -> None:
 
 
 def _prevent_disconnect_on_cancel(context: ExceptionContext) -> None:
-    """Keeps SQLAlchemy from closing the worker's connection when a statement is cancelled. The drivers leave it in order."""
+    """Stops SQLAlchemy from closing the worker's connection when a statement is cancelled. The drivers leave it in order."""
     if not isinstance(context.original_exception, context.dialect.loaded_dbapi.Error):
         context.is_disconnect = False
 
@@ -115,7 +115,8 @@ def _send_savepoint_at_once(session: Session, transaction: SessionTransaction) -
 
 
 def _call_commit_hook(session: Session) -> None:
-    """Listens to all sessions, since a listener for each would cost a twentieth of a small handler's time."""
+    """Calls the hook of a handler's session. It listens to all sessions, since a listener for each would cost a twentieth of a
+    small handler's time."""
     if (on_commit := vars(session).get("_bothends_on_commit")) is not None:
         on_commit(session)
 
@@ -170,7 +171,7 @@ def _find_parent_greenlet_frame() -> FrameType | None:
 
 
 def orm_kind(consumer: Consumer) -> Hashable:
-    """Returns the same for consumers whose ORMs can take turns on one connection."""
+    """Returns the kind of a consumer's ORM: consumers of one kind can use the same connection, one after the other."""
     service = consumer.service
     return None if consumer.built_in or (service.orm is None and service.session_factory is None) else service
 
@@ -203,7 +204,8 @@ class _ConnectionSnapshot:
 
     def restore(self) -> None:
         connection = self._connection
-        connection._execution_options, connection.engine._execution_options = self._options, self._engine_options
+        connection._execution_options = self._options
+        connection.engine._execution_options = self._engine_options
         self._info.clear()
         self._info.update(self._entries)
         if connection._has_events:

@@ -104,8 +104,8 @@ class Batch(HandlerTransaction):
         return not any(d.outcome is None and id(d) not in within for d in self._in_start_marker)
 
     def _check_may_commit(self) -> Commands[None]:
-        """A run that has outlasted its partition counts on the next reader to meet its message. That reader has recorded it if
-        it has found another topic instead."""
+        """Raises Released if this worker must not commit. A run that has outlasted its partition counts on the next reader to
+        meet its message, so its topic must not have been made anew. That reader has recorded it if it has found another."""
         if (yield Control.FENCE) or self.config.on_queues:
             return
         ids = yield from self.inbox.topic_ids(self.config.number)
@@ -174,16 +174,13 @@ class Batch(HandlerTransaction):
             if delivery.message is not None and delivery.decoded is not DecodeResult.IGNORE:
                 first.setdefault(delivery.name, delivery)
         entries = [Entry(*name, d.hash) for name, d in first.items()] if config.consumer.inbox else []
+        timeout_ms = self._choose_lock_timeout_ms(part)
         admitted = yield from begin_with(
-            self.inbox.admit(
-                config.number, entries, lock_timeout_ms=self._choose_lock_timeout_ms(part), lease_s=config.silent_s
-            ),
+            self.inbox.admit(config.number, entries, lock_timeout_ms=timeout_ms, lease_s=config.silent_s),
         )
         fresh: set[tuple[str, str]] = set(admitted.fresh) if config.consumer.inbox else set(first)
-        if (
-            len(fresh) == len(part) and admitted.waiting == frozenset() and not self._has_old_copies
-        ):  # all are new, and no key waits
-            return admitted.transaction, fresh, {}
+        if len(fresh) == len(part) and admitted.waiting == frozenset() and not self._has_old_copies:
+            return admitted.transaction, fresh, {}  # all are new, and no key waits
         hashes = {name: d.hash for name, d in first.items() if name in fresh}
         again: set[OrderingKey] = set()
         if len(fresh) < len(first):
@@ -339,8 +336,8 @@ class Batch(HandlerTransaction):
         return transaction
 
     def _settle_without_handler(self, delivery: Delivery) -> Commands[None]:
-        """Settles a message that must not run now: a duplicate, a conflict, one whose key waits, one out of turn, or a
-        resent one."""
+        """Settles a message that must not run now: a duplicate, a conflict, one whose key waits, one out of sequence,
+        or a resent one."""
         yield Control.FENCE
         writes = PendingWrites()
         transaction, fresh, waiting = yield from self._execute_bookkeeping(self._begin_and_deduplicate([delivery], writes))

@@ -1,6 +1,6 @@
 """Learns how long handlers take, so that a transaction gets no more messages than fit into its time.
 
-A transaction holds its locks (on SQLite the whole file) until its last message has run. If it is cut off, all of its messages
+A transaction owns its locks (on SQLite the whole file) until its last message has run. If it is cut off, all of its messages
 must run again.
 """
 
@@ -23,10 +23,10 @@ _WARN_EVERY_S = 60.0
 
 
 class Pace:
-    """Knows how long the messages of one consumer take; its threads share this object. ``transaction_s`` is the time that
-    several messages of one transaction may take together. ``clock`` returns the seconds of a monotonic clock; the default
-    is ``time.monotonic`` as it is when this object is made. ``timed`` gets each call, for metrics: type, seconds, failed,
-    and the task if it has run one."""
+    """Sizes the batches of one consumer by how long its messages take; its threads share this object. ``transaction_s`` is the
+    time that several messages of one transaction may take together. ``clock`` returns the seconds of a monotonic clock; the
+    default is ``time.monotonic`` as it is when this object is made. ``timed`` gets each call, for metrics: type, seconds,
+    failed, and the task if it has run one."""
 
     def __init__(
         self,

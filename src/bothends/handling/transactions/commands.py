@@ -66,7 +66,7 @@ class Turn(enum.Enum):
 
 
 class Exclusive(NamedTuple):
-    """Asks that nothing else runs in this process, and keeps new runs waiting. With ``whole`` the answer is never SHARED."""
+    """Asks that nothing else runs in this process, and makes new runs wait. With ``whole`` the answer is never SHARED."""
 
     whole: bool
 

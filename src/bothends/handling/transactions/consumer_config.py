@@ -1,4 +1,4 @@
-"""Holds what all handler transactions of one consumer share."""
+"""Defines the settings and state that all handler transactions of one consumer share."""
 
 from __future__ import annotations
 

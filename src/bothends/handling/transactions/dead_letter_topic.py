@@ -23,6 +23,7 @@ from bothends.repairs.dead_letters import edit
 from bothends.repairs.errors import Refused
 from bothends.repairs.redrive import redrive
 from bothends.stores.inbox_types import Known
+from bothends.stores.republished import lock_dead_letter, reopen_dead_letter, was_edited_to
 from bothends.stores.rows import KEY_MAX, StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -108,25 +109,15 @@ def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: Known
         return None
     admin = config.store.admin
     body = delivery.record.value
-    message = {"consumer": config.number, "source": delivery.name[0], "id": delivery.name[1]}
-    where = "where consumer = :consumer and message_id = :id and source = :source"
     if known.state not in (InboxState.DEAD.value, InboxState.DISCARDED.value):
-        edited = yield admin.sql(
-            f"select 1 from {{s}}.dead_letters {where} and edited_hash = :hash limit 1", **message, hash=content_hash(body)
-        )
-        return Outcome.DUPLICATE if edited.rows or known.hash == delivery.hash else None
-    found = yield admin.sql(
-        f"select id, redrives from {{s}}.dead_letters {where} and state in ('open', 'discarded') and reason <> 'conflict' "
-        "order by case when hash = :hash then 0 when hash = :held then 1 else 2 end, id desc limit 1 {lock}",
-        **message,
-        hash=delivery.hash,  # an id can be dead with two contents, and the edit must not overwrite the other one
-        held=known.hash,
-    )
-    if not found.rows or number <= found.rows[0][1]:
+        was_edited = yield from was_edited_to(admin, config.number, delivery.name, content_hash(body))
+        return Outcome.DUPLICATE if was_edited or known.hash == delivery.hash else None
+    found = yield from lock_dead_letter(admin, config.number, delivery.name, hash=delivery.hash, inbox_hash=known.hash)
+    if found is None or number <= found.redrives:
         return Outcome.DUPLICATE
-    dead_letter = found.rows[0][0]
+    dead_letter = found.id
     actor = Actor(REDRIVE, f"published again: {':'.join(map(str, delivery.record.origin))}")
-    yield admin.sql("update {s}.dead_letters set state = 'open' where id = :id", id=dead_letter)._replace(rows=False)
+    yield from reopen_dead_letter(admin, dead_letter)
     yield from edit(admin, dead_letter, body, actor)
     try:
         yield from redrive(admin, dead_letter, actor)

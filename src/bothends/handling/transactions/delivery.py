@@ -102,9 +102,9 @@ class Delivery(msgspec.Struct, eq=False):
     scopes: Scopes | None = None
     """Sentry's scopes of its latest run."""
     error: BaseException | None = None
-    """What has made it a dead letter. Kept only for Sentry, since it holds the handler's frames."""
+    """What has made it a dead letter. Saved only for Sentry, since it refers to the handler's frames."""
     about_run: dict[str, str] | None = None
-    """What its history is to keep of the latest run, if that fails."""
+    """What its history is to record of the latest run, if that fails."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:
@@ -141,7 +141,7 @@ class Delivery(msgspec.Struct, eq=False):
 
     @property
     def ordering_key(self) -> OrderingKey:
-        """The key whose order a transaction must keep. A message from a queue has no key, but may have an entity."""
+        """The key whose order a transaction must preserve. A message from a queue has no key, but may have an entity."""
         return self.queue if self.sequence is None else OrderingKey(self.queue.topic, True, self.sequence[0].key.encode())
 
     def hide(self, text: str) -> str:
@@ -324,7 +324,8 @@ def _read_sequence(delivery: Delivery, handler: Handler) -> None:
     try:
         found = sequence_of(delivery.event, handler.event)
     except Exception as error:  # the key may be a function of the application
-        delivery.decoded, delivery.problem = DecodeResult.BROKEN, Undecodable(quote_error(error), reason="schema")
+        delivery.decoded = DecodeResult.BROKEN
+        delivery.problem = Undecodable(quote_error(error), reason="schema")
         return
     if found is not None:
         delivery.sequence = Entity(delivery.queue.topic, queue_key(found[0]).decode()), found[1]

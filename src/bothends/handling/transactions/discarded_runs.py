@@ -23,7 +23,7 @@ class Discard(NamedTuple):
 
 
 class DiscardedRuns:
-    """Belongs to one work, and to the thread that has it."""
+    """Collects the discarded runs of one work. Only the thread that has the work uses it."""
 
     def __init__(self) -> None:
         self.runs: list[Sequence[Delivery]] = []

@@ -36,7 +36,7 @@ _KEY_TIME_FACTOR = 20
 
 @dataclass(slots=True)
 class _KeyWrites(PendingWrites):
-    """Also collects what the transaction changes in the parked messages of the key."""
+    """The pending writes of a key's retry, with what the transaction changes in the parked messages of the key."""
 
     removed: list[int] = field(default_factory=list)
     redriven: list[int] = field(default_factory=list)
@@ -97,10 +97,10 @@ class KeyRetry(HandlerTransaction):
             yield from self._free_empty_key()
 
     def _free_empty_key(self) -> Commands[None]:
-        held = yield from begin_with(self.inbox.hold(self.config.number, self.lease))
-        freed = held and (yield from self.inbox.free(self.config.number, self.lease.key))
+        is_leased = yield from begin_with(self.inbox.hold(self.config.number, self.lease))
+        freed = is_leased and (yield from self.inbox.free(self.config.number, self.lease.key))
         yield Control.COMMIT
-        self._finished = freed or not held
+        self._finished = freed or not is_leased
 
     def _release_marker_and_lease(self) -> Commands[None]:
         yield from self._delete_start_marker()
@@ -112,7 +112,7 @@ class KeyRetry(HandlerTransaction):
         return self.config.pace.select_fitting(self._select_for_transaction(self._unsettled))
 
     def _needs_own_transaction(self, delivery: Delivery) -> bool:
-        """Lets only those messages share a transaction that have just waited behind the first one, after it has succeeded."""
+        """Returns False only for messages that have just waited behind the first one, after it has succeeded."""
         stored = delivery.stored
         assert stored is not None
         return bool(
@@ -150,7 +150,8 @@ class KeyRetry(HandlerTransaction):
     def _begin_and_take_parked(self, part: Sequence[Delivery]) -> Commands[tuple[str, set[Delivery]]]:
         """Begins the transaction, and takes the messages that are still parked; any other one was settled meanwhile.
         Returns the transaction's id and the messages that it took. A message gets an inbox row now if it had no id when it was
-        stored, or if its consumer had no inbox. A namesake is taken only if it was redriven, and then without the row."""
+        stored, or if its consumer had no inbox. One with a reused id is taken only if it was redriven, and then without
+        the row."""
         config = self.config
         running = [d for d in part if d.decoded in (DecodeResult.RUN, DecodeResult.IGNORE) and d.failure is None]
         nameless = [Entry(*d.name, d.hash) for d in running if config.consumer.inbox and not _was_stored_with_id(d)]
@@ -196,9 +197,8 @@ class KeyRetry(HandlerTransaction):
         """Settles a message whose id the inbox has. Only one with the same content is a duplicate."""
         settled.removed.append(_get_parked_position(delivery))
         known = yield from self.inbox.known(self.config.number, [delivery.name])
-        hashes = {
-            row.hash for row in known.values() if row.hash or not _was_stored_with_id(delivery)
-        }  # ``inbox.add`` may store none
+        # ``inbox.add`` may store none
+        hashes = {row.hash for row in known.values() if row.hash or not _was_stored_with_id(delivery)}
         if delivery.hash and hashes - {delivery.hash}:
             error = f"the inbox has the id {delivery.name[1]!r} with another content"
             if _was_stored_with_id(delivery):  # it was parked without an inbox

@@ -1,7 +1,8 @@
 """Says which call of a handler runs under a start marker, for ``bothends running``.
 
 The marker of one message says so from the start, in the statement that is sent anyway. Effects, tasks and all handlers that are
-known to be slow have such markers. For the marker of several messages, the pulse notes the call once it has run for long.
+known to be slow have such markers. For the marker of several messages, the heartbeat thread notes the call once it has run
+for long.
 """
 
 from __future__ import annotations

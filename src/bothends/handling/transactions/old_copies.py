@@ -115,7 +115,7 @@ def find_reason_to_refuse(
         how = _CAUSES.get(resent.resend, "it was resent")
         return UNPROVEN, f"{how}, and may have been handled before: {why}; {_UNPROVEN_FIX}"
     key = delivery.record.key
-    if key is None or consumer.late == "run" or delivery.sequence is not None:  # versions keep their own order
+    if key is None or consumer.late == "run" or delivery.sequence is not None:  # versions have their own order
         return None
     if (yield from _find_later_events_received(config, delivery, part, fresh)):
         return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"

@@ -41,7 +41,7 @@ class PendingWrites:
     rows_added: list[OutboxRow] = field(default_factory=list)
 
     def set_aside(self, delivery: Delivery, misplaced: OutOfSequence) -> None:
-        """Ignores, parks or dead-letters a message whose version is out of turn."""
+        """Ignores, parks or dead-letters a message whose version is out of sequence."""
         self.outcomes.append((delivery, misplaced.outcome))
         if misplaced.stored is not None:
             self.stored.append((delivery, misplaced.outcome is Outcome.DEAD, misplaced.stored))

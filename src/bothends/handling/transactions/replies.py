@@ -16,6 +16,7 @@ from bothends.core.states import InboxState, Outcome
 from bothends.events import describe
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer, Handler
+from bothends.stores.replies import read_failure, read_state, record_deadline, store_reply
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -26,8 +27,6 @@ if TYPE_CHECKING:
 __all__ = ["EXPIRED", "ReplyRow", "expire", "expire_unless_begun", "send_replies", "store_replies", "waiting_commands"]
 
 _log = logs.get("worker")
-_ROW = "where consumer = :consumer and source = :source and id = :id"
-_OF_MESSAGE = "where consumer = :consumer and source = :source and message_id = :id"
 _NO_REPLY = failure("no_reply", "the command was carried out, but its handler gave no answer: call ctx.reply before it returns")
 _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of the command; send a newer one")
 _ERRORS_SHOWN_TO_CALLER = frozenset({"Permanent", "Undecodable", "EffectNotAllowed", "RequestFailed"})
@@ -43,11 +42,8 @@ def store_replies(config: ConsumerConfig, rows: Sequence[OutboxRow]) -> Steps[li
     """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
     for row in rows:
         if isinstance(row, ReplyRow):
-            yield config.store.admin.change(
-                f"update {{s}}.inbox set result = :result {_ROW}",
-                **_where(config, (row.source, row.id)),
-                result=msgspec.msgpack.encode(Reply(row.type, row.version, row.body or b"", row.content_type)),
-            )
+            encoded = msgspec.msgpack.encode(Reply(row.type, row.version, row.body or b"", row.content_type))
+            yield from store_reply(config.store.admin, config.number, (row.source, row.id), encoded)
     return [row for row in rows if not isinstance(row, ReplyRow)]
 
 
@@ -88,23 +84,16 @@ def _build_failure_reply(reason: str, error: str) -> Reply:
 def _read_stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
     admin = config.store.admin
-    where = _where(config, delivery.name)
-    found = yield admin.sql(f"select cast(state as text), result from {{s}}.inbox {_ROW}", **where)
-    if not found.rows or found.rows[0][0] == InboxState.PARKED.value:
+    found = yield from read_state(admin, config.number, delivery.name)
+    if found is None or found.state == InboxState.PARKED.value:
         return None
-    state, result = found.rows[0]
-    if state != InboxState.PROCESSED.value:
-        letters = yield admin.sql(
-            f"select reason, error from {{s}}.dead_letters {_OF_MESSAGE} and reason <> 'conflict' order by id desc limit 1",
-            **where,
-        )
-        return (
-            _build_failure_reply(*letters.rows[0])
-            if letters.rows
-            else failure("discarded", "an operator has discarded the request")
-        )
+    if found.state != InboxState.PROCESSED.value:
+        letter = yield from read_failure(admin, config.number, delivery.name)
+        if letter is None:
+            return failure("discarded", "an operator has discarded the request")
+        return _build_failure_reply(letter.reason, letter.error)
     try:
-        return _NO_REPLY if result is None else msgspec.msgpack.decode(result, type=Reply)
+        return _NO_REPLY if found.result is None else msgspec.msgpack.decode(found.result, type=Reply)
     except msgspec.DecodeError:  # a result of ``inbox.add``, which is no reply
         return _NO_REPLY
 
@@ -136,19 +125,12 @@ def expire(config: ConsumerConfig, part: Sequence[Delivery]) -> None:
 
 
 def expire_unless_begun(config: ConsumerConfig, delivery: Delivery) -> Steps[bool]:
-    """Alone. Does the same before a run with ``effects=True``, and returns whether the request has expired. No rollback undoes
+    """Alone. Expires a request before a run with ``effects=True``, and returns whether it has expired. No rollback undoes
     such a run, so the first verdict is stored among the outside calls, and binds all later runs and all workers."""
     if not _has_deadline(delivery):
         return False
-    verdict = yield config.store.admin.sql(
-        "insert into {s}.effects as e (consumer, source, message_id, name, state, key) "
-        "values (:consumer, :source, :id, '(deadline)', 'completed', "
-        f"case when exists (select 1 from {{s}}.effects {_OF_MESSAGE}) then 'met' else :verdict end) "
-        "on conflict (consumer, message_id, source, name) do update set key = e.key returning key",
-        **_where(config, delivery.name),
-        verdict="missed" if _is_past_deadline(config, delivery) else "met",
-    )
-    if verdict.rows[0][0] == "missed":
+    is_missed = _is_past_deadline(config, delivery)
+    if (yield from record_deadline(config.store.admin, config.number, delivery.name, is_missed=is_missed)):
         delivery.handler = EXPIRED
         delivery.event = None
     return delivery.handler is EXPIRED
@@ -169,7 +151,3 @@ def waiting_commands(consumer: Consumer, delivery: Delivery) -> list[str]:
     except (msgspec.DecodeError, UnicodeError):  # another program's header of that name
         callers = []
     return sorted({*callers, *consumer.commands})
-
-
-def _where(config: ConsumerConfig, name: tuple[str, str]) -> dict[str, Any]:
-    return {"consumer": config.number, "source": name[0], "id": name[1]}

@@ -85,7 +85,7 @@ _COPY_BACKOFF = Backoff(0.05, 2.0)
 
 
 class HandlerTransaction(ABC):
-    """Base class of ``Batch`` and ``KeyRetry``."""
+    """Handles messages in transactions, and decides what a failed one means for them. Base of ``Batch`` and ``KeyRetry``."""
 
     writes_class: ClassVar[type[PendingWrites]] = PendingWrites
 
@@ -95,7 +95,7 @@ class HandlerTransaction(ABC):
         self.marker_id: int | None = None
         """The start marker that is open."""
         self.open_call: OpenCall | None = None
-        """The call that runs now, unless the start marker names it. The pulse thread reads this."""
+        """The call that runs now, unless the start marker names it. The heartbeat thread reads this."""
         self._marker_written_s: float | None = None
         """When the start marker was written, if it has several messages."""
         self.contended = False
@@ -107,7 +107,7 @@ class HandlerTransaction(ABC):
         self._messages_max: int | None = 1 if config.consumer.at_most_once else None
         """Most messages per transaction for the rest of this work; None for no limit."""
         self.slowest_run: tuple[float, Delivery] | None = None
-        """The message whose run has held its transaction open for longest, with the seconds."""
+        """The message whose run has left its transaction open for longest, with the seconds."""
         self._suspect: CrashSuspect | None = None
         """Set while the current transaction runs a crash suspect."""
         self._succeeded_count = 0
@@ -390,11 +390,8 @@ class HandlerTransaction(ABC):
         tries = 0
         until_s = config.pace.clock() + config.claim_s
         while config.pace.clock() < until_s:
-            others = [
-                run
-                for run in (yield from self._execute_bookkeeping(self.inbox.markers(config.number, "")))
-                if run.id != self.marker_id
-            ]
+            markers = yield from self._execute_bookkeeping(self.inbox.markers(config.number, ""))
+            others = [run for run in markers if run.id != self.marker_id]
             if not any(run.is_working and run.age_s < config.claim_s and delivery.name in names_of(run) for run in others):
                 return
             yield from self._execute_bookkeeping(self._delete_start_marker())
@@ -407,9 +404,8 @@ class HandlerTransaction(ABC):
         if self._suspect is None and task_of(delivery.message) is not None:  # a suspect's marker counts its crashes
             yield from self._wait_for_running_copies(delivery)
         check_sequence = partial(find_out_of_sequence, self.config, [delivery])
-        if (yield from self._execute_bookkeeping(self._must_not_run(delivery))) or (
-            yield from self._execute_bookkeeping(check_sequence())
-        ):
+        must_not_run = yield from self._execute_bookkeeping(self._must_not_run(delivery))
+        if must_not_run or (yield from self._execute_bookkeeping(check_sequence())):
             yield from self._settle_without_handler(delivery)
             return
         if (yield from self._execute_bookkeeping(expire_unless_begun(self.config, delivery))):
@@ -456,12 +452,7 @@ class HandlerTransaction(ABC):
             self._count_failed_attempt(
                 head, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice")
             )
-        self._succeeded_count = 0
-        self._has_several_messages = len(part) > 1
-        self._pipelined = []
-        self._read_silence = self.config.watch()
-        self._handler_overran = False
-        self._disconnected_while_cancelling = False
+        self._reset_transaction_state(part)
         try:
             if self.config.consumer.commands:
                 expire(self.config, part)
@@ -469,9 +460,10 @@ class HandlerTransaction(ABC):
                 yield from self._execute_bookkeeping(
                     self._write_start_marker(part) if suspect is None else self._isolate_crash_suspect(part, suspect)
                 )
-            yield from (
-                self._call_effects_handler(head) if head.effects and head.failure is None else self._handle_and_commit(part)
-            )
+            if head.effects and head.failure is None:
+                yield from self._call_effects_handler(head)
+            else:
+                yield from self._handle_and_commit(part)
             self.discarded_runs.committed()
             if head.preceding_runs:  # it failed after others and succeeds alone: transactions get no more messages than those
                 self._messages_max = min(head.preceding_runs, self._messages_max or head.preceding_runs)
@@ -481,17 +473,7 @@ class HandlerTransaction(ABC):
             self.discarded_runs.rolled_back("a handler of its transaction has failed")
         except PipelineFailed as failed:
             yield Control.ROLLBACK
-            # The text of any other error may quote any of the messages.
-            reason = failed.error.why if isinstance(failed.error, PipelineGivenUp) else type(failed.error).__name__
-            _log.warning(
-                "pipeline_failed",
-                consumer=self.config.consumer.name,
-                messages=len(part),
-                reason=reason,
-                effect="these messages run again without a pipeline; no attempt is counted",
-            )
-            for delivery in part:
-                delivery.must_run_unbatched |= delivery.pipelined
+            self._disable_pipelining(part, failed.error)
             self.discarded_runs.rolled_back("its pipeline has failed")
         except Contended as contended:
             yield Control.ROLLBACK
@@ -511,6 +493,28 @@ class HandlerTransaction(ABC):
                 yield from self._execute_bookkeeping(self._delete_start_marker())  # a duplicate's COMMIT leaves it
                 yield from self._execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
 
+    def _reset_transaction_state(self, part: Sequence[Delivery]) -> None:
+        self._succeeded_count = 0
+        self._has_several_messages = len(part) > 1
+        self._pipelined = []
+        self._read_silence = self.config.watch()
+        self._handler_overran = False
+        self._disconnected_while_cancelling = False
+
+    def _disable_pipelining(self, part: Sequence[Delivery], error: BaseException) -> None:
+        """Lets these messages run again without a pipeline, and logs why."""
+        # The text of any other error may quote any of the messages.
+        reason = error.why if isinstance(error, PipelineGivenUp) else type(error).__name__
+        _log.warning(
+            "pipeline_failed",
+            consumer=self.config.consumer.name,
+            messages=len(part),
+            reason=reason,
+            effect="these messages run again without a pipeline; no attempt is counted",
+        )
+        for delivery in part:
+            delivery.must_run_unbatched |= delivery.pipelined
+
     def _attribute_failure(self, deliveries: Sequence[Delivery], error: BaseException) -> None:
         """Charges a failed run to its message, if only that message can be to blame. Several messages of one call get
         calls of their own. A message that ran after others in its transaction runs again alone, since their writes may
@@ -525,7 +529,8 @@ class HandlerTransaction(ABC):
             self._count_attempt_unless_excused(deliveries[0], error)
 
     def _count_attempt_unless_excused(self, delivery: Delivery, error: BaseException) -> None:
-        """Excuses only one timeout, so that no message runs for ever."""
+        """Counts a failed attempt, unless the database may have caused it. Only one timeout of a message is excused, so that
+        it does not run for ever."""
         if (
             self._disconnected_while_cancelling or may_be_excused(error, self._find_silent_side())
         ) and not delivery.timeout_excused:

@@ -65,7 +65,7 @@ class Silence(enum.Enum):
     PROCESS = "process"
     """This process was frozen, or a coroutine blocked its event loop for longer than ``timeout_s``."""
     COMPUTING = "computing"
-    """A handler of this process held the interpreter's lock, within its ``timeout_s``."""
+    """A handler of this process did not release the interpreter's lock, within its ``timeout_s``."""
     DATABASE = "database"
     """The database did not answer while this process was running."""
 
@@ -141,7 +141,7 @@ def verdict(
             return Contended(error)
         if fault is StoreFault.TIMED_OUT and run.transaction is TransactionIs.FAILED:
             return _judge_database_timeout(error, silence, failed)
-        full = any(one is run.raised and is_full(one) for one in within(error))  # a savepoint keeps the transaction open
+        full = any(one is run.raised and is_full(one) for one in within(error))  # a savepoint leaves the transaction open
         if run.begun and (full or (cannot_work(error) and run.transaction is not TransactionIs.OPEN)):
             # A fault of another database would leave the transaction open.
             return caused(StoreUnavailable(f"the database cannot do its work: {_describe_driver_error(error)}"), error)
@@ -236,8 +236,8 @@ def verdict_after_effects(error: StoreUnavailable, silence: Silence) -> BaseExce
 
 
 def verdict_at_commit(error: BaseException, silence: Silence) -> BaseException:
-    """Also takes a COMMIT for a timeout if it was given up while the database answered others. A deferred trigger that is
-    slow and then fails would otherwise run for ever."""
+    """Returns what an error of COMMIT means. It is a timeout if it was given up while the database answered others: a deferred
+    trigger that is slow and then fails would otherwise run for ever."""
     if isinstance(error.__cause__, NoAnswer) and silence is Silence.NONE:
         return Unattributed(caused(HandlerTimeout(f"COMMIT took too long: {_describe_driver_error(error)}"), error))
     return verdict_at_end(error, silence)

@@ -142,7 +142,8 @@ class _PsycopgGuard(Guard):
 
     def remember_settings(self, *arguments: Any, **options: Any) -> None:
         super().remember_settings(*arguments, **options)
-        self._saved_adapters, self._current_adapters = _Adapters(self.adapters), _Adapters(self.adapters)
+        self._saved_adapters = _Adapters(self.adapters)
+        self._current_adapters = _Adapters(self.adapters)
 
     @contextmanager
     def noting_setup(self) -> Iterator[None]:
@@ -225,7 +226,8 @@ class _PsycopgGuard(Guard):
         if fault_of(error) is StoreFault.CONTENTION:
             self.contended = error
         if not (self._raised_is_disconnect or isinstance(error, InFailedSqlTransaction)):
-            self.raised, self._raised_is_disconnect = error, self.pgconn.status != ConnStatus.OK
+            self.raised = error
+            self._raised_is_disconnect = self.pgconn.status != ConnStatus.OK
 
     def _hang_up(self, silence: NoAnswer) -> psycopg.OperationalError:
         """Closes the connection, and returns the error of one that is lost."""
@@ -254,10 +256,8 @@ class _PsycopgGuard(Guard):
             alters, occupies, commits = _classify_statement(text[:_READ_CHARS])
             if commits:
                 self.refuse("sent COMMIT")
-            self.changed_settings, self.left_session_state = (
-                self.changed_settings or alters,
-                self.left_session_state or occupies,
-            )
+            self.changed_settings = self.changed_settings or alters
+            self.left_session_state = self.left_session_state or occupies
         if not self.emitted or not self.must_write(text):
             return False
         status = self.info.transaction_status
@@ -289,7 +289,7 @@ class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
         if self._must_send_pipeline(gen):
             self._send_pipelined_writes()
         if self._must_write_events_first(gen):
-            self.lock.release()  # the sender of a statement holds the lock, which ``write`` needs too
+            self.lock.release()  # the sender of a statement owns the lock, which ``write`` needs too
             try:
                 self.write()
             finally:

@@ -67,9 +67,9 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         """Cursors that may have unread rows. They must be closed when the transaction ends: else each later
         write or COMMIT fails as if the file were locked."""
         self.statement_lock = threading.RLock()
-        """Held from the check of a statement until it has run, and while rows are read."""
+        """Locked from the check of a statement until it has run, and while rows are read."""
         self._cut_lock = threading.RLock()
-        """Keeps the owner from closing the connection while another thread cuts it."""
+        """Stops the owner from closing the connection while another thread cuts it."""
         self._cut = False
         self._wrapper: Any = None
         """aiosqlite's connection, if handlers get that."""
@@ -246,7 +246,7 @@ def _create_checked_cursor_class(base: Any) -> type[sqlite3.Cursor]:
             return done
 
         def executemany(self, sql: str, rows: Any) -> Any:
-            rows = list(rows)  # a generator that hangs inside the statement would keep the file locked
+            rows = list(rows)  # a generator that hangs inside the statement would leave the file locked
             with self.connection.statement_lock:
                 return self._checked(super().executemany, sql, rows)
 

@@ -1,0 +1,30 @@
+"""Reads and mends the rows of an id under which several contents have come. ``name`` is (source, id). Inside."""
+
+from __future__ import annotations
+
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = ["is_parked", "reopen_inbox_row"]
+
+_LETTERS = "select 1 from {s}.dead_letters where consumer = :consumer and message_id = :id and source = :source"
+_REOPEN = f"""update {{s}}.inbox set state = 'k' where consumer = :consumer and id = :id and source = :source
+                    and state in ('d', 'x') and exists ({_LETTERS} and hash <> :hash and reason <> 'conflict')
+                    and not exists ({_LETTERS} and hash = :hash and state in ('open', 'discarded'))"""
+
+
+def is_parked(texts: SqlTexts, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
+    """Returns whether a message with this name and content is parked."""
+    found = yield texts.sql(
+        "select 1 from {s}.parked where consumer = :consumer and id = :id and source = :source and hash = :hash limit 1",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+        hash=hash,
+    )
+    return bool(found.rows)
+
+
+def reopen_inbox_row(texts: SqlTexts, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[None]:
+    """Marks a dead or discarded inbox row as parked again, if the dead letter is that of another content than ``hash``."""
+    yield texts.change(_REOPEN, consumer=consumer, source=name[0], id=name[1], hash=hash)
