@@ -9,7 +9,7 @@ import pytest
 
 from bothends import Retry
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.batch_sizer import Pace
+from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.commands import Released
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.stores.inbox_types import Lease
@@ -159,7 +159,7 @@ def test_a_retry_that_fails_after_its_keys_turn_is_over_is_charged(desk: Desk) -
         raise ValueError
 
     desk.declare(handler, timeout_s=HANG_S, retry=Retry(attempts=3))
-    desk._config = replace(desk.config, pace=Pace(0.05, lambda: now_s[0]))
+    desk._config = replace(desk.config, batch_sizer=BatchSizer(0.05, lambda: now_s[0]))
     assert desk.deliver(desk.record("1", "k")) == ["parked"]
     assert desk.retry_keys() == [("1", "parked")]
     assert desk.rows("attempts", "parked") == [(2,)]

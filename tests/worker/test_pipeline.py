@@ -15,7 +15,7 @@ from bothends import ConfigError, Retry, Service
 from bothends.brokers import open_broker
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.batch_sizer import Pace
+from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.commands import Control, Released
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import UnsentCursor
@@ -291,10 +291,10 @@ def test_released_anywhere_it_leaves_no_write_for_the_next_transaction(pg: Desk)
 
 def test_the_time_of_pipelined_writes_makes_transactions_smaller(pg: Desk) -> None:
     declare(pg, pg.note)
-    pace, deliveries = Pace(1.0), pg.read(*[pg.record(id) for id in IDS])
-    pace.record_call("order.placed", 0.0)
-    pace.record_pipeline(deliveries, 0.25 * len(IDS))
-    assert len(pace.select_fitting(deliveries)) == 4
+    batch_sizer, deliveries = BatchSizer(1.0), pg.read(*[pg.record(id) for id in IDS])
+    batch_sizer.record_call("order.placed", 0.0)
+    batch_sizer.record_pipeline(deliveries, 0.25 * len(IDS))
+    assert len(batch_sizer.select_fitting(deliveries)) == 4
 
 
 def test_the_same_handler_runs_on_every_store(desk: Desk) -> None:

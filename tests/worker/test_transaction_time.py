@@ -20,7 +20,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.batch_sizer import Pace
+from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.commands import Command
 from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record
@@ -53,7 +53,7 @@ def timed(desk: Desk, seconds: float) -> Clock:
         desk.note(ctx)
 
     desk.declare(handler)
-    desk._config = replace(desk.config, pace=Pace(0.05, clock))
+    desk._config = replace(desk.config, batch_sizer=BatchSizer(0.05, clock))
     return clock
 
 
@@ -63,38 +63,38 @@ def outcomes(deliveries: list[Delivery]) -> list[str]:
 
 def test_a_transaction_gets_what_fits_into_its_time(desk: Desk) -> None:
     timed(desk, 0.02)
-    pace = desk.config.pace
+    batch_sizer = desk.config.batch_sizer
     records = [desk.record(str(n), f"k{n}") for n in range(9)]
-    assert len(pace.select_fitting(desk.read(*records))) == 1, "a handler that was never measured"
-    pace.record_call("order.placed", 0.02)
-    assert len(pace.select_fitting(desk.read(*records))) == 2
-    pace.record_call("order.placed", 10.0)
-    assert len(pace.select_fitting(desk.read(*records))) == 1, "a slow one has a transaction of its own"
-    assert len(pace.select_fitting(desk.read(*(desk.record(str(n), type="unknown") for n in range(9))))) == 9, (
+    assert len(batch_sizer.select_fitting(desk.read(*records))) == 1, "a handler that was never measured"
+    batch_sizer.record_call("order.placed", 0.02)
+    assert len(batch_sizer.select_fitting(desk.read(*records))) == 2
+    batch_sizer.record_call("order.placed", 10.0)
+    assert len(batch_sizer.select_fitting(desk.read(*records))) == 1, "a slow one has a transaction of its own"
+    assert len(batch_sizer.select_fitting(desk.read(*(desk.record(str(n), type="unknown") for n in range(9))))) == 9, (
         "ignored: costs nothing"
     )
 
 
 def test_one_short_delay_does_not_shrink_the_next_transaction_but_a_slower_handler_does(desk: Desk) -> None:
     timed(desk, 0.0)
-    pace = desk.config.pace
+    batch_sizer = desk.config.batch_sizer
     waiting = desk.read(*(desk.record(str(n), f"k{n}") for n in range(100)))
     for seconds in [0.000_3] * 99 + [0.005]:
-        pace.record_call("order.placed", seconds)
-    assert len(pace.select_fitting(waiting)) == 100
+        batch_sizer.record_call("order.placed", seconds)
+    assert len(batch_sizer.select_fitting(waiting)) == 100
     for _ in range(30):
-        pace.record_call("order.placed", 0.02)
-    assert len(pace.select_fitting(waiting)) == 2
+        batch_sizer.record_call("order.placed", 0.02)
+    assert len(batch_sizer.select_fitting(waiting)) == 2
 
 
 def test_a_batch_handlers_transactions_are_soon_full(desk: Desk) -> None:
     """Its first call is slow, since all is cold, and later ones take 5 ms with any number of messages."""
     timed(desk, 0.0)
-    pace, sizes = desk.config.pace, []
+    batch_sizer, sizes = desk.config.batch_sizer, []
     waiting = desk.read(*(desk.record(str(n), f"k{n}") for n in range(100)))
     while not sizes or sizes[-1] < 100:
-        sizes.append(len(pace.select_fitting(waiting)))
-        pace.record_call("order.placed", 0.005 if sizes[1:] else 0.025, sizes[-1])
+        sizes.append(len(batch_sizer.select_fitting(waiting)))
+        batch_sizer.record_call("order.placed", 0.005 if sizes[1:] else 0.025, sizes[-1])
     assert sizes[0] == 1
     assert len(sizes) <= 6, sizes
 
@@ -323,7 +323,7 @@ def test_effects_that_turn_slow_give_their_batch_back_with_each_failure_stored(d
         assert not (fails and event.order == "k1")
 
     desk.declare(handler, effects=True)
-    desk._config = replace(desk.config, pace=Pace(0.05, clock))
+    desk._config = replace(desk.config, batch_sizer=BatchSizer(0.05, clock))
     assert desk.deliver(*(desk.record(str(n), f"k{n}") for n in range(4))) == [
         "processed",
         "parked" if fails else "processed",

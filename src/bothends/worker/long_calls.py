@@ -64,7 +64,7 @@ def _note(place: _Place, call: OpenCall | None) -> Note:
 def _long_calls(workers: Sequence[SharedState]) -> dict[_Place, OpenCall]:
     found = {}
     for worker in workers:
-        long_before_s = worker.config.pace.clock() - LONG_S
+        long_before_s = worker.config.batch_sizer.clock() - LONG_S
         with worker.monitor as in_flight:
             for work in in_flight.unsettled():
                 call = None if work.transaction is None else work.transaction.open_call

@@ -80,7 +80,7 @@ def _tell_dead(shared: SharedState, delivery: Delivery) -> None:
 def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:
     assert delivery.handler is not None
     name = name_of(delivery.handler.function)
-    if shared.config.pace.should_warn(name):
+    if shared.config.batch_sizer.should_warn(name):
         _log.warning(
             "handler_holds_sqlite",
             **log_fields(shared.group, [delivery]),

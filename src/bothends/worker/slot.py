@@ -134,7 +134,7 @@ class Place:
         if self._replaying and len(work.items) > 1:
             envelopes = list(envelopes)
             duplicates = yield from self._in_inbox(envelopes)
-        deliveries = self._config.pace.select_fitting(map(with_body, envelopes), duplicates)
+        deliveries = self._config.batch_sizer.select_fitting(map(with_body, envelopes), duplicates)
         with self._monitor as in_flight:
             self._ahead, self._unread = {}, in_flight.shorten(work, len(deliveries))
         return Batch(self._config, self.permit.unclaimed(deliveries), duplicates)

@@ -30,7 +30,7 @@ from bothends.core.stop_times import rollback_s
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
 from bothends.handling.running.middleware import check_middleware
-from bothends.handling.transactions.batch_sizer import Pace
+from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import read_envelope
 from bothends.handling.transactions.writer_schemas import without_schema
@@ -89,7 +89,7 @@ class Worker:
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
-    For ``timed`` see ``Pace``, for ``exit`` see ``Crew``, for ``succeeds`` see ``note_start``.
+    For ``timed`` see ``BatchSizer``, for ``exit`` see ``Crew``, for ``succeeds`` see ``note_start``.
     ``upgrade`` takes over from an earlier release; see ``wiring.upgrade``.
     """
 
@@ -304,7 +304,7 @@ class Worker:
             by_message=self._by_message,
             former_id_name=None if inherited is None else inherited.id_name(row.group),
             prefix=self._prefix,
-            pace=Pace(self._transaction_s, timed=self._timed),
+            batch_sizer=BatchSizer(self._transaction_s, timed=self._timed),
             registry=self._registry,
             pipeline=self.store.dialect.pipelines,
             on_queues=not self.broker.features.positions,

@@ -96,7 +96,7 @@ class ConnectionOwner(ABC, Generic[K]):
         self.permit = permit or Permit()
         self.attached: AttachedConnection[K] | None = None
         self.waited_s = 0.0
-        """For how long it has waited for connections, by the clock of ``Pace``."""
+        """For how long it has waited for connections, by the clock of ``BatchSizer``."""
         self._borrower = borrower
         self._orm: Orm | None = None
         """Goes from one borrowed connection to the next, so that a run can. It ends with a connection that is closed."""
@@ -217,12 +217,12 @@ class ConnectionOwner(ABC, Generic[K]):
             if borrower.ask():
                 self._adopt_connection(borrower.take())
                 return
-            began_s = self.config.pace.clock()
+            began_s = self.config.batch_sizer.clock()
             try:
                 with borrower.waiting(), self._suspend_timeout():
                     yield from self._wait_for_loan(borrower)
             finally:
-                self.waited_s += self.config.pace.clock() - began_s
+                self.waited_s += self.config.batch_sizer.clock() - began_s
         except BaseException:
             if self.attached is None:
                 borrower.give_back()

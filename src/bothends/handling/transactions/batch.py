@@ -71,7 +71,7 @@ class Batch(HandlerTransaction):
                 part := self._select_for_transaction([d for d in self.deliveries if d.outcome is None])
             ):
                 yield from self._try_transaction(part)
-                if part[0].effects and part[0].outcome is not None and self.config.pace.clock() > until_s:
+                if part[0].effects and part[0].outcome is not None and self.config.batch_sizer.clock() > until_s:
                     break  # each has a transaction of its own, and the rest is untried
             yield from self._execute_bookkeeping(self._delete_start_marker())
         except Released:

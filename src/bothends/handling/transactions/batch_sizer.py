@@ -13,7 +13,7 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 
-__all__ = ["Pace"]
+__all__ = ["BatchSizer"]
 
 _WEIGHT = 0.2
 """Weight of the newest message in the average time of a message. So a call with five or more replaces the average: a batch
@@ -22,7 +22,7 @@ _WEIGHT_MIN = 0.01
 _WARN_EVERY_S = 60.0
 
 
-class Pace:
+class BatchSizer:
     """Sizes the batches of one consumer by how long its messages take; its threads share this object. ``transaction_s`` is the
     time that several messages of one transaction may take together. ``clock`` returns the seconds of a monotonic clock; the
     default is ``time.monotonic`` as it is when this object is made. ``timed`` gets each call, for metrics: type, seconds,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from bothends.core.retry import Retry
-from bothends.handling.transactions.batch_sizer import Pace
+from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.crash_suspects import CrashSuspects
 from bothends.handling.transactions.verdict import Silence
 from bothends.registry import Registry
@@ -44,7 +44,7 @@ class ConsumerConfig:
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
     waiting_calls: list[None] = field(default_factory=list)
     """Counts the calls of ``ctx.once`` that wait for another worker's lease. A list, since several threads change it."""
-    pace: Pace = field(default_factory=Pace)
+    batch_sizer: BatchSizer = field(default_factory=BatchSizer)
     watch: Callable[[], Callable[[], Silence]] = lambda: lambda: Silence.NONE
     """Begins to watch this process and the database. Returns a function that tells which has stood still since then."""
     by_message: bool = False

@@ -67,8 +67,8 @@ class KeyRetry(HandlerTransaction):
 
     def commands(self) -> Commands[None]:
         try:
-            pace = self.config.pace
-            until_s = pace.clock() + _KEY_TIME_FACTOR * pace.transaction_s
+            batch_sizer = self.config.batch_sizer
+            until_s = batch_sizer.clock() + _KEY_TIME_FACTOR * batch_sizer.transaction_s
             while not self._finished and len(self.done) < RETRIED_MAX:
                 if not self._unsettled:
                     yield from self._execute_bookkeeping(self._fetch_parked_messages())
@@ -77,7 +77,7 @@ class KeyRetry(HandlerTransaction):
                 yield from fetch_schemas(self.config.registry, self._unsettled)
                 settled = len(self.done)
                 yield from self._try_transaction(self._select_next_messages())
-                if len(self.done) > settled and pace.clock() > until_s:  # else a failed run's charge is not stored yet
+                if len(self.done) > settled and batch_sizer.clock() > until_s:  # else a failed run's charge is not stored yet
                     break
             yield from self._execute_bookkeeping(self._release_marker_and_lease())
         except Released:
@@ -109,7 +109,7 @@ class KeyRetry(HandlerTransaction):
             self._finished = True
 
     def _select_next_messages(self) -> list[Delivery]:
-        return self.config.pace.select_fitting(self._select_for_transaction(self._unsettled))
+        return self.config.batch_sizer.select_fitting(self._select_for_transaction(self._unsettled))
 
     def _needs_own_transaction(self, delivery: Delivery) -> bool:
         """Returns False only for messages that have just waited behind the first one, after it has succeeded."""

@@ -19,7 +19,7 @@ __all__ = ["OpenCall", "call_of"]
 
 
 class OpenCall(NamedTuple):
-    """A call that runs under a start marker with several messages. The times are those of ``Pace.clock``."""
+    """A call that runs under a start marker with several messages. The times are those of ``BatchSizer.clock``."""
 
     run: int
     deliveries: Sequence[Delivery]

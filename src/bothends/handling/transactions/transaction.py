@@ -169,7 +169,7 @@ class HandlerTransaction(ABC):
             replaces=suspect.alone if suspect else (),
             call=call_of(deliveries).encoded() if len(deliveries) == 1 else "",
         )
-        self._marker_written_s = None if len(deliveries) == 1 else self.config.pace.clock()
+        self._marker_written_s = None if len(deliveries) == 1 else self.config.batch_sizer.clock()
         if suspect is not None:
             suspect.alone.clear()
 
@@ -259,10 +259,10 @@ class HandlerTransaction(ABC):
                 delivery.begin()
         except Undecodable as error:
             raise HandlerFailed(error, deliveries) from error
-        pace = self.config.pace
+        batch_sizer = self.config.batch_sizer
         head = deliveries[0]
         assert head.handler is not None
-        began_s = pace.clock()
+        began_s = batch_sizer.clock()
         self.discarded_runs.runs.append(deliveries)
         if self._marker_written_s is not None and self.marker_id is not None:
             self.open_call = OpenCall(self.marker_id, deliveries, self._marker_written_s, began_s)
@@ -273,8 +273,10 @@ class HandlerTransaction(ABC):
             self.open_call = None
             raise
         self.open_call = None  # not in a ``finally``: an abandoned thread must not touch what its successor has set
-        seconds = pace.clock() - began_s - called.waited_s
-        pace.record_call(head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message))
+        seconds = batch_sizer.clock() - began_s - called.waited_s
+        batch_sizer.record_call(
+            head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message)
+        )
         if enter is None and (self.slowest_run is None or seconds > self.slowest_run[0]):
             self.slowest_run = seconds, head
         self._handler_overran = self._handler_overran or seconds > self.config.timeout_of(head.handler)
@@ -301,18 +303,18 @@ class HandlerTransaction(ABC):
 
     def _compute_deadline_s(self) -> float:
         """Returns when messages that begin now have taken too long, and the rest must be given back."""
-        return self.config.pace.clock() + _OVERTIME_FACTOR * self.config.pace.transaction_s
+        return self.config.batch_sizer.clock() + _OVERTIME_FACTOR * self.config.batch_sizer.transaction_s
 
     def _call_handlers(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
         longer begin."""
-        pace = self.config.pace
+        batch_sizer = self.config.batch_sizer
         groups = self._group_into_handler_calls(runs)
         until_s = self._compute_deadline_s()
         may_pipeline = self.config.pipeline and len(groups) > 1
         ran = 0
         for group in groups:
-            if ran and pace.clock() > until_s:
+            if ran and batch_sizer.clock() > until_s:
                 break
             if may_pipeline and group[0].pipelined:
                 self._pipelined += group
@@ -335,12 +337,12 @@ class HandlerTransaction(ABC):
         """Sends the writes that pipelined handlers have left, and waits for their results."""
         if not self._pipelined:
             return
-        pace = self.config.pace
-        began_s = pace.clock()
+        batch_sizer = self.config.batch_sizer
+        began_s = batch_sizer.clock()
         sent: HandlerResult = yield SendPipeline(self._pipelined)
         if not sent.is_good():
             self._raise_verdict(sent, self._pipelined)
-        pace.record_pipeline(self._pipelined, pace.clock() - began_s)
+        batch_sizer.record_pipeline(self._pipelined, batch_sizer.clock() - began_s)
         self._pipelined = []
 
     def _record_success(self, deliveries: Sequence[Delivery], writes: Any) -> None:
@@ -388,8 +390,8 @@ class HandlerTransaction(ABC):
         marker, or both might wait."""
         config = self.config
         tries = 0
-        until_s = config.pace.clock() + config.claim_s
-        while config.pace.clock() < until_s:
+        until_s = config.batch_sizer.clock() + config.claim_s
+        while config.batch_sizer.clock() < until_s:
             markers = yield from self._execute_bookkeeping(self.inbox.markers(config.number, ""))
             others = [run for run in markers if run.id != self.marker_id]
             if not any(run.is_working and run.age_s < config.claim_s and delivery.name in names_of(run) for run in others):
