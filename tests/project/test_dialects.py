@@ -12,7 +12,7 @@ OF_DRIVERS = {"pgconn", "backend_pid", "sqlite_errorcode"}
 
 MAY_ASK = {
     "cli/demo.py": "checks a URL's scheme",
-    "config/schemes.py": "lists the schemes of brokers' URLs",
+    "config/schemes.py": "lists the schemes of stores and brokers",
     "config/urls.py": "reads URLs",
     "integrations/sessions.py": "names the outbox of an SQLAlchemy engine",
     "integrations/sqlalchemy.py": "explicit_begin() is for SQLite alone",
@@ -47,3 +47,35 @@ def test_a_dialect_is_not_compared_with_a_name():
     """``store.dialect`` is no text, so such a comparison would always be false."""
     files = [*PACKAGE.rglob("*.py"), *Path(__file__).parents[1].rglob("*.py")]
     assert [path for path in files if re.search(r"""\.dialect [!=]= ["']""", path.read_text())] == [], "ask store.dialect.name"
+
+
+GUIDE = PACKAGE.parents[1] / "docs" / "how-to" / "write-your-own-store-or-broker.md"
+OF_ONE_STORE = ("stores/postgresql/", "stores/sqlite/")
+A_URL = re.compile(r"(postgres(ql)?|sqlite)(\+\w+)?(:\S*)?")
+A_MODULE = re.compile(r"(bothends\.stores\.(postgresql|sqlite)|psycopg(2|_pool)?|asyncpg|(aio)?sqlite3?)(\.[\w.]+)?")
+
+
+def sources(folder: Path) -> Iterator[tuple[str, ast.Module]]:
+    """The modules below ``folder`` that are not one store's own, by their paths in the package."""
+    for path in sorted(folder.rglob("*.py")):
+        if not (name := path.relative_to(PACKAGE).as_posix()).startswith(OF_ONE_STORE):
+            yield name, ast.parse(path.read_text())
+
+
+def names_a_database(node: ast.AST) -> bool:
+    """Whether it imports a driver or one store, or is a text that is nothing but the name or URL of one."""
+    if isinstance(node, ast.Import):
+        return any(A_MODULE.fullmatch(one.name) for one in node.names)
+    if isinstance(node, ast.ImportFrom):
+        return any(A_MODULE.fullmatch(f"{node.module}.{one.name}") for one in node.names)
+    text = node.value if isinstance(node, ast.Constant) else None
+    return isinstance(text, str) and bool(A_URL.fullmatch(text) or A_MODULE.fullmatch(text))
+
+
+def test_the_guide_to_a_store_lists_exactly_the_files_that_name_a_database():
+    """The page may name a folder in place of its files."""
+    section = GUIDE.read_text().partition("### Files that name a database")[2].partition("\n#")[0]
+    listed = set(re.findall(r"`([\w/]+(?:\.py|/))`", section))
+    naming = {name for name, tree in sources(PACKAGE) if any(map(names_a_database, ast.walk(tree)))}
+    assert {name for name in naming if not name.startswith(tuple(listed))} == set(), f"add these to {GUIDE.name}"
+    assert {one for one in listed if not any(name.startswith(one) for name in naming)} == set(), "take these off the page"

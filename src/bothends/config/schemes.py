@@ -1,10 +1,31 @@
-"""The one table of brokers: each URL scheme with its adapter, and what must be known before that is imported."""
+"""The tables of stores and brokers: each URL scheme with its adapter, and what must be known before that is imported."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["SCHEMES", "Scheme", "SizeLimit"]
+__all__ = ["SCHEMES", "STORES", "Scheme", "SizeLimit", "StoreScheme"]
+
+
+class StoreScheme(NamedTuple):
+    store: str
+    """The class, in the package of ``bothends.stores`` that is named like the scheme."""
+    example: str
+    """A URL, for errors."""
+    sqlalchemy: str
+    """The URL of an SQLAlchemy engine with the store's driver."""
+    sqlalchemy_async: str
+    aliases: tuple[str, ...] = ()
+    """Other schemes that mean the same."""
+
+
+STORES = {
+    "postgresql": StoreScheme(
+        "PostgresqlStore", "postgresql://...", "postgresql+psycopg://", "postgresql+psycopg://", aliases=("postgres",)
+    ),
+    "sqlite": StoreScheme("SqliteStore", "sqlite:///path", "sqlite://", "sqlite+aiosqlite://"),
+}
+"""By ``Dialect.name``."""
 
 
 class SizeLimit(NamedTuple):

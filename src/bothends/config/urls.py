@@ -7,7 +7,7 @@ import re
 from urllib.parse import parse_qsl, unquote, urlencode
 
 from bothends.config.libpq import for_libpq
-from bothends.config.schemes import SCHEMES
+from bothends.config.schemes import SCHEMES, STORES
 from bothends.errors import ConfigError
 
 __all__ = [
@@ -18,12 +18,13 @@ __all__ = [
     "mask",
     "normal_broker",
     "normal_database",
-    "parts_of",
     "normal_registry",
+    "parts_of",
 ]
 
-DATABASES = ("postgresql", "sqlite")
+DATABASES = tuple(STORES)
 BROKERS = tuple(SCHEMES)
+_ALIASES = {alias: name for name, store in STORES.items() for alias in store.aliases}
 _SCHEME = re.compile(r"([a-z][a-z0-9]*)(?:\+[a-z0-9_]+)?://", re.IGNORECASE)
 _SECRET = re.compile(r"pass|secret|token|credential|api_?key|sasl\.jaas|private", re.IGNORECASE)
 
@@ -32,7 +33,7 @@ def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[s
     url = url.lstrip()
     match = _SCHEME.match(url)
     scheme = match[1].lower() if match else ""
-    scheme = "postgresql" if scheme == "postgres" else scheme
+    scheme = _ALIASES.get(scheme, scheme)
     if match is None or scheme not in known:
         names = " or ".join(f"{name}://" for name in known)
         raise ConfigError(f"{what} is {mask(url)!r}, which does not begin with {names}; write it like {example}")

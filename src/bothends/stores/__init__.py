@@ -3,6 +3,9 @@ that they share."""
 
 from __future__ import annotations
 
+import importlib
+
+from bothends.config.schemes import STORES
 from bothends.errors import ConfigError
 from bothends.stores.contract import Store
 
@@ -13,12 +16,8 @@ def open_store(url: str, schema: str = "bothends") -> Store:
     """Returns the store behind ``url``. Raises ConfigError for an unknown scheme, and for a URL that asks for a replication
     connection."""
     scheme = url.partition("://")[0].partition("+")[0]
-    if scheme in ("postgresql", "postgres"):
-        from bothends.stores.postgresql import PostgresqlStore
-
-        return PostgresqlStore(url, schema)
-    if scheme == "sqlite":
-        from bothends.stores.sqlite import SqliteStore
-
-        return SqliteStore(url, schema)
-    raise ConfigError(f"no store for {scheme}://; give postgresql://... or sqlite:///path")
+    for name, adapter in STORES.items():
+        if scheme == name or scheme in adapter.aliases:
+            store: Store = getattr(importlib.import_module(f"bothends.stores.{name}"), adapter.store)(url, schema)
+            return store
+    raise ConfigError(f"no store for {scheme}://; give {' or '.join(adapter.example for adapter in STORES.values())}")

@@ -41,11 +41,14 @@ class HostConformance(Bench):
         work.do(work.store.inbox.unmark_start([marker]))
         assert work.do(work.store.running.begun([consumer])) == []
 
-    def test_a_noted_call_is_shown_as_it_was_noted_or_not_at_all(self, work: Work, consumer: int) -> None:
+    def test_a_noted_call_is_shown_as_it_was_noted_or_not_at_all(
+        self, work: Work, workers: Callable[[], Work], consumer: int
+    ) -> None:
         """Fails: ``bothends running`` names the wrong message of a batch, or one whose call has ended."""
         running = work.store.running
         sessions = work.store.sessions.of("w1")
-        session = work.do(sessions.open(work.connection.driver, LEASE_S))
+        handler = workers()
+        session = handler.do(sessions.open(handler.connection.driver, LEASE_S))
         marker = work.do(work.store.inbox.mark_start(consumer, "w1", '[["orders", "m1"], ["orders", "m2"]]'))
         for call in (Call("orders", "m2", "order.placed", b"17", 1), None):
             assert work.do(running.note([Note("w1", marker, session, call)]))
