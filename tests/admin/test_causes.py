@@ -14,6 +14,7 @@ from bothends.repairs.audit import Actor, audit
 from bothends.repairs.dead_letters import Filter
 from bothends.repairs.errors import NotThere, TooSlow
 from bothends.stores.consumers import LOST_TOPIC
+from bothends.stores.operations import dead_letter_rows
 from bothends.stores.schema import apply
 from bothends.stores.steps import Result, Sql, Steps, run
 from tests.admin.shelf import Shelf
@@ -150,7 +151,7 @@ def test_no_question_reads_all_dead_letters(shelf: Shelf) -> None:
         for after in (None, "15000_15000"):
             letter = run(dead_letters.letters(admin, wanted, limit=20, after=after), meter)[0]
         run(redrive_jobs.start(admin, wanted, ANNA, most=20), meter)
-        run(dead_letters.holding(admin, letter.queue), meter)
+        run(dead_letter_rows.holding(admin, letter.queue), meter)
         run(dead_letters.show(admin, letter.id), meter)
         assert meter.most[0] < 4_000, wanted
 

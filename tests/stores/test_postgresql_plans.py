@@ -7,8 +7,8 @@ import psycopg
 import pytest
 
 from bothends.core.relay_rules import EVERY_LANE
-from bothends.repairs import purge
 from bothends.stores import Store, open_store
+from bothends.stores.operations import purge_rows
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, numbered
 from tests.conftest import fresh_database
@@ -76,7 +76,7 @@ def _rows_read(plan: dict[str, Any]) -> int:
         (
             "given_ids",
             "(id, source, given_at) select g, 's'",
-            lambda store: store.admin.sql(purge._GIVEN_IDS, keep_s=1, source=None, limit=3),
+            lambda store: store.admin.sql(purge_rows._GIVEN_IDS, keep_s=1, source=None, limit=3),
         ),
     ],
     ids=["lease_due", "purge"],

@@ -13,6 +13,7 @@ from bothends.repairs.errors import Refused
 from bothends.service import Service
 from bothends.stores.answered import note_recovery
 from bothends.stores.common.leases import BROKER, broker_stamp
+from bothends.stores.operations.relay_processes import relay_processes
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
@@ -22,13 +23,8 @@ __all__ = ["adopt", "check_stopped", "restart_consumers"]
 def check_stopped(console: Console, service: str | None) -> None:
     """Raises Refused while a relay runs: it would publish new events before the lost ones."""
     for database in console.databases(service):
-        if any(lives(process) is not False for process in database.ask(_relays(database))):
+        if any(lives(process) is not False for process in database.ask(relay_processes(database.store.admin))):
             raise Refused(f"a relay of {database.name} is running; stop the relays and workers, and run this command again")
-
-
-def _relays(database: Database) -> Steps[list[str]]:
-    found = yield database.store.admin.sql("select process from {s}.relays where lease_until > {now} limit 1000")
-    return [process for (process,) in found.rows]
 
 
 def adopt(database: Database, broker: Broker, actor: Actor) -> bool:

@@ -17,9 +17,11 @@ from bothends.service.rules import GAP_PATIENCE_MAX
 from bothends.stores import answered
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import wait_longer
-from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S, Recorded, functions_of, seen
+from bothends.stores.consumers import WORKER_GONE_S, Recorded, functions_of, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.queries import counted, listed, named
+from bothends.stores.operations import consumer_rows
+from bothends.stores.operations.audit_log import last_pause
+from bothends.stores.operations.consumer_rows import belongings
 from bothends.stores.steps import Steps
 
 __all__ = [
@@ -40,16 +42,10 @@ __all__ = [
 def consumers(admin: AdminSteps, services: Sequence[str], names: Collection[str] = ()) -> Steps[list[dict[str, Any]]]:
     """Returns the consumers of these services, or with these names, that have run on this database. Only workers count
     ``processed``: it is None for a consumer that only ``inbox.add`` has used."""
-    found = yield admin.sql(
-        "select name, group_name, service, owner, topics, start_at, {at:started_at}, paused, processed from {s}.consumers "
-        f"order by name limit {CONSUMERS_MAX}"
-    )
-    rows = named(found, "consumer group service owner topics start started_at paused processed")
     return [
-        row
-        | {"paused": bool(row["paused"]), "processed": None if row["topics"] == "[]" and not row["start"] else row["processed"]}
-        for row in rows
-        if row["service"] in services or row["consumer"] in names
+        row._asdict() | {"processed": None if row.topics == "[]" and not row.start else row.processed}
+        for row in (yield from consumer_rows.every(admin))
+        if row.service in services or row.consumer in names
     ]
 
 
@@ -72,10 +68,7 @@ def of_worker(console: Console, name: str) -> tuple[Service, str]:
 def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Steps[bool]:
     """Pauses or resumes a consumer. Returns False, and writes no audit row, if it was in that state already."""
     row = yield from consumer_row(admin, name)
-    done = yield admin.sql(
-        "update {s}.consumers set paused = :paused where id = :id and paused <> :paused", id=row.id, paused=paused
-    )
-    if done.count != 1:
+    if not (yield from consumer_rows.set_paused(admin, row.id, paused)):
         return False
     if not paused and (pause := (yield from last_pause(admin, row.names))):  # no missing version could come meanwhile
         yield from wait_longer(admin, row.id, max(0.0, float(pause["age_s"])), GAP_PATIENCE_MAX.total_seconds())
@@ -83,42 +76,10 @@ def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Step
     return True
 
 
-def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[dict[str, Any] | None]:
-    """Returns who has last paused the consumer with these names, why, and how long ago."""
-    params: dict[str, Any] = {}
-    found = yield admin.sql(
-        "select by, reason, {age:at} from {s}.audit where verb = 'consumers pause' "
-        f"and target in ({listed(params, 'name', sorted(names))}) order by at desc limit 1",
-        **params,
-    )
-    return next(iter(named(found, "by reason age_s")), None)
-
-
 def detach(admin: AdminSteps, name: str, actor: Actor) -> Steps[None]:
     """Gives a copied database a new identity, since the consumer groups belong to the original."""
-    yield admin.sql(
-        "insert into {s}.meta (name, value) values ('id', :id) on conflict (name) do update set value = excluded.value",
-        id=uuid.uuid4().hex[:16],
-    )
-    # A consumer that was carried over, and has not run since, names no database yet.
-    yield admin.sql("update {s}.consumers set database = 'original' where database = '' and topics <> '[]'")
+    yield from consumer_rows.change_identity(admin, uuid.uuid4().hex[:16])
     yield from audit(admin, actor, "consumers detach", name, {})
-
-
-def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
-    """Counts the rows that ``forget`` would remove, by kind. Counts stop at 10,000."""
-    counts = {}
-    for kind, rows in (
-        ("inbox", "inbox where"),
-        ("effects", "effects where"),
-        ("parked", "parked where"),
-        ("dead", "dead_letters where state = 'open' and"),
-    ):
-        counts[kind] = yield from counted(admin, f"{{s}}.{rows} consumer = :consumer", consumer=consumer)
-    lost = yield admin.sql(
-        "select cast(sum(count) as bigint) from {s}.manifests where consumer = :consumer and missing = true", consumer=consumer
-    )
-    return counts | ({"missing": lost.rows[0][0]} if lost.rows[0][0] else {})
 
 
 def unread_retries(console: Console, service: Service, row: Recorded) -> dict[str, int | None]:
@@ -181,11 +142,7 @@ def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = Fals
     if row.handled and row.topics:
         types = [*(yield from functions_of(admin, row.id)), *(yield from seen(admin, "received", row.id))]
         yield from answered.note_retired(admin, types)
-    yield admin.sql(
-        "update {s}.consumers set service = '', name = :mark, group_name = :mark, former = '[]' where id = :id",
-        id=row.id,
-        mark=f"forgotten:{row.id}",
-    )
+    yield from consumer_rows.mark_forgotten(admin, row.id)
     yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts})
 
 

@@ -14,16 +14,17 @@ from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
 from bothends.message import Record
 from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.dead_letters import INBOX, edit, go_on, holding, record_from, record_of
+from bothends.repairs.dead_letters import edit, record_of
 from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import redrive
 from bothends.service import Consumer
-from bothends.stores.common.parked_messages import KEY
 from bothends.stores.common.sequences import Entity, SequenceSteps
 from bothends.stores.contract import AdminSteps, OutboxSteps
-from bothends.stores.message_names import name_in, of_task
-from bothends.stores.operations.queries import COUNT_MAX, counted, listed, named
-from bothends.stores.rows import queue_key, unpack_headers
+from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
+from bothends.stores.operations.inbox_rows import InboxKey
+from bothends.stores.operations.key_rows import Head, Queue
+from bothends.stores.operations.queries import COUNT_MAX
+from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
 __all__ = ["advance", "keys", "later_versions", "receiver_of", "record_of_head", "replace", "retry", "show", "skip"]
@@ -42,33 +43,21 @@ def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: i
     """Returns the keys that wait, the longest waiting first, each with its number of messages (counted to 10,000). A message
     that waits alone, as tasks do, has a ``type`` and a ``name``."""
     number = (yield from consumer_row(admin, consumer)).id
-    its = "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.keyed = k.keyed and p.key = k.key"
-    found = yield admin.sql(
-        f"""select k.topic, k.keyed, k.key, k.state, {{age:k.since}}, {{at:k.next_at}},
-               (select count(*) from (select 1 {its} limit :cap) counted),
-               case when not k.keyed then (select p.type {its} order by p.position limit 1) end,
-               case when not k.keyed then (select {of_task("headers", "p")} {its} order by p.position limit 1) end
-            from {{s}}.blocked_keys k where k.consumer = :consumer {"" if state is None else "and k.state = :state"}
-            order by k.since limit :limit""",
-        consumer=number,
-        limit=limit,
-        cap=COUNT_MAX,
-        state=state,
-    )
+    found = yield from key_rows.longest_waiting(admin, number, state=state, limit=limit, cap=COUNT_MAX)
     rows = [
         {
             "consumer": consumer,
-            "topic": topic,
-            "key": shown(key) if keyed else None,
-            "message_id": None if keyed else shown(key),
-            "type": type_,
-            "name": type_ and name_in(type_, headers),
-            "state": _STATES.get(state_, state_),
-            "age_s": round(age_s, 1),
-            "next_at": None if state_ == "held" else next_at,
-            "waiting": at_least(waiting, waiting >= COUNT_MAX),
+            "topic": one.topic,
+            "key": shown(one.key) if one.keyed else None,
+            "message_id": None if one.keyed else shown(one.key),
+            "type": one.type,
+            "name": one.name,
+            "state": _STATES.get(one.state, one.state),
+            "age_s": round(one.age_s, 1),
+            "next_at": None if one.state == "held" else one.next_at,
+            "waiting": at_least(one.waiting, one.waiting >= COUNT_MAX),
         }
-        for topic, keyed, key, state_, age_s, next_at, waiting, type_, headers in found.rows
+        for one in found
     ]
     return [with_capped(row) for row in rows]
 
@@ -76,51 +65,22 @@ def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: i
 class _Waiting(NamedTuple):
     """One waiting key."""
 
-    queue: dict[str, Any]
-    """The parameters of ``KEY``."""
+    queue: Queue
     state: str
     held_by: list[int]
     """The open dead letters that hold it, the earliest first."""
 
 
-class _Head(NamedTuple):
-    """The first message of a key."""
-
-    position: int
-    id: str
-    source: str
-    failures: int
-    dead_letter: int | None
-    """The dead letter that was redriven."""
-    hash: bytes
-
-
-def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, lock: str = "{lock}") -> Steps[_Waiting]:
+def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, *, lock: bool = True) -> Steps[_Waiting]:
     number = (yield from consumer_row(admin, consumer)).id
-    found = yield admin.sql(
-        f"select topic, keyed, state from {{s}}.blocked_keys where consumer = :consumer and key = :key "
-        f"{'' if topic is None else 'and topic = :topic'} order by topic, keyed {lock}",
-        consumer=number,
-        key=queue_key(key),
-        topic=topic,
-    )
-    if not found.rows:
+    found = yield from key_rows.find(admin, number, queue_key(key), topic, lock=lock)
+    if not found:
         raise NotThere(f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows them")
-    if len(found.rows) > 1:
-        topics = ", ".join(sorted({row[0] for row in found.rows}))
+    if len(found) > 1:
+        topics = ", ".join(sorted({one.queue.topic for one in found}))
         raise Refused(f"key {shown(key)!r} waits in several topics ({topics}); say which with --topic")
-    topic, keyed, state = found.rows[0]
-    queue = {"consumer": number, "topic": topic, "keyed": keyed, "key": queue_key(key)}
-    return _Waiting(queue, state, (yield from holding(admin, queue)) if state == "held" else [])
-
-
-def _head(admin: AdminSteps, queue: dict[str, Any]) -> Steps[_Head | None]:
-    found = yield admin.sql(
-        f"select position, id, source, attempts + crashes, dead_letter, hash from {{s}}.parked where {KEY} "
-        "order by position limit 1 {lock}",
-        **queue,
-    )
-    return _Head(*found.rows[0]) if found.rows else None
+    [(queue, state)] = found
+    return _Waiting(queue, state, (yield from dead_letter_rows.holding(admin, queue)) if state == "held" else [])
 
 
 def show(
@@ -133,21 +93,15 @@ def show(
     lock: bool = False,
 ) -> Steps[dict[str, Any]]:
     """Returns one key: its first ``limit`` messages, how many are ``parked``, and the open dead letters that hold it."""
-    found = yield from _find(admin, consumer, key, topic, lock="{lock}" if lock else "")
-    parked = yield admin.sql(
-        f"""select position, id, source, type, record_partition, record_offset, attempts, crashes, redrives, reason,
-               error, {{at:parked_at}}, {of_task("headers")} from {{s}}.parked where {KEY} order by position limit :limit""",
-        **found.queue,
-        limit=limit,
-    )
-    waiting = named(parked, "position id source type partition offset attempts crashes redrives reason error parked_at name")
-    count = yield from counted(admin, f"{{s}}.parked where {KEY}", **found.queue)
+    found = yield from _find(admin, consumer, key, topic, lock=lock)
+    waiting = yield from key_rows.parked(admin, found.queue, limit)
+    count = yield from key_rows.count_parked(admin, found.queue)
     row = {
         "consumer": consumer,
-        "topic": found.queue["topic"],
+        "topic": found.queue.topic,
         "key": shown(key),
         "state": _STATES.get(found.state, found.state),
-        "waiting": [one | {"name": name_in(one["type"], one["name"])} for one in waiting],
+        "waiting": waiting,
         "parked": count,
         "dead_letters": found.held_by,
     }
@@ -160,9 +114,9 @@ def retry(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: 
     redriven = next(iter(found.held_by), None)
     if redriven is not None:
         yield from redrive(admin, redriven, actor)
-    yield from go_on(admin, found.queue)
+    yield from key_rows.go_on(admin, found.queue)
     yield from audit(
-        admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {"topic": found.queue["topic"], "redriven": redriven}
+        admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {"topic": found.queue.topic, "redriven": redriven}
     )
     return "due now" if redriven is None else f"dead letter {redriven} redriven, due now"
 
@@ -202,38 +156,32 @@ def skip(
     moved: int | None = None
     said = ["the key goes on", later_versions(receiver and receiver.declared)]
     if found.held_by:
-        names: dict[str, Any] = {}
-        yield admin.sql(
-            f"update {{s}}.dead_letters set reason = 'skipped', changed_at = {{now}} "
-            f"where id in ({listed(names, 'id', found.held_by)})",
-            **names,
-        )
+        yield from dead_letter_rows.mark_skipped(admin, found.held_by)
     else:
-        head = yield from _head(admin, found.queue)
-        crashed = [] if head is None else (yield from crashes_of(admin, found.queue["consumer"], head.source, head.id))
+        head = yield from key_rows.lock_head(admin, found.queue)
+        crashed = [] if head is None else (yield from crashes_of(admin, found.queue.consumer, head.source, head.id))
         if found.state == "retrying" and (head is None or not (head.failures or crashed)):
             return "its first message has not failed, so nothing was skipped"  # usually another operator has just skipped it
         if head is not None:
-            yield from _end_lease(admin, found.queue)
-            yield from _void(admin, crashed)
+            yield from key_rows.end_lease(admin, found.queue)
+            yield from key_rows.void_markers(admin, crashed)  # or a redrive would be charged with these crashes
             moved = yield from _give_up(admin, found.queue, head)
             said = [f"its first message is dead letter {moved} now", (yield from _answer(admin, moved, receiver)), *said]
-    yield from go_on(admin, found.queue)
+    yield from key_rows.go_on(admin, found.queue)
     yield from audit(
         admin,
         actor,
         "keys skip",
         f"key {shown(key)} of {consumer}",
-        {"topic": found.queue["topic"], "dead_letter": moved, "held_by": found.held_by},
+        {"topic": found.queue.topic, "dead_letter": moved, "held_by": found.held_by},
     )
     return "; ".join(filter(None, said))
 
 
 def _answer(admin: AdminSteps, letter: int, receiver: Receiver | None) -> Steps[str]:
     """Adds the reply to a dead letter that is a request, and says so."""
-    found = yield admin.sql("select message_id, type, headers, {at:changed_at} from {s}.dead_letters where id = :id", id=letter)
-    [(id_, type_, packed, now)] = found.rows
-    if REPLY_TO not in (headers := dict(unpack_headers(bytes(packed)))):
+    id_, type_, pairs, now = yield from dead_letter_rows.envelope_of(admin, letter)
+    if REPLY_TO not in (headers := dict(pairs)):
         return ""
     if receiver is None:
         return "its caller gets no reply, since this application does not declare the consumer"
@@ -247,46 +195,15 @@ def _answer(admin: AdminSteps, letter: int, receiver: Receiver | None) -> Steps[
     return "its caller is told that it has failed"
 
 
-def _end_lease(admin: AdminSteps, queue: dict[str, Any]) -> Steps[None]:
-    """Keeps a worker that is running the key's first message from committing, since that would undo the repair."""
-    yield admin.sql(f"update {{s}}.blocked_keys set epoch = epoch + 1 where {KEY} and epoch > 0", **queue)
-
-
-def _void(admin: AdminSteps, runs: list[int]) -> Steps[None]:
-    """Voids start markers, or a redrive would be charged with their crashes. Skips those that a worker has locked."""
-    yield admin.sql(
-        "update {s}.runs set voided = true where id in (select id from {s}.runs where id {any:runs} {skip})",
-        runs=admin.values(runs),
-    )
-
-
-def _give_up(admin: AdminSteps, queue: dict[str, Any], head: _Head) -> Steps[int]:
+def _give_up(admin: AdminSteps, queue: Queue, head: Head) -> Steps[int]:
     """Makes the first message of a key a dead letter, and returns its number. That of a redriven message opens again."""
-    place = {**queue, "position": head.position}
     letter = head.dead_letter
     if letter is not None:
-        yield admin.sql(
-            "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id", id=letter
-        )
+        yield from dead_letter_rows.reopen_skipped(admin, letter)
     else:
-        made = yield admin.sql(
-            f"""insert into {{s}}.dead_letters (consumer, owner, reason, fingerprint, error, source, message_id, type,
-                   hash, topic, record_log, record_partition, record_offset, timestamp_ms, keyed, key, record_key, position,
-                   body, headers, attempts, crashes, redrives, history)
-                select consumer, coalesce((select owner from {{s}}.consumers c where c.id = :consumer), ''), 'skipped',
-                   'skipped', error, source, id, type, hash, topic, record_log, record_partition, record_offset,
-                   timestamp_ms, keyed, key, record_key, position, body, headers, attempts, crashes, redrives, history
-                from {{s}}.parked where {KEY} and position = :position returning id""",
-            **place,
-        )
-        letter = int(made.rows[0][0])
-    yield admin.sql(f"delete from {{s}}.parked where {KEY} and position = :position", **place)
-    yield admin.sql(
-        f"update {{s}}.inbox set state = 'd', changed_at = {{now}} where {INBOX} and state = 'k'",
-        consumer=queue["consumer"],
-        id=head.id,
-        source=head.source,
-    )
+        letter = yield from dead_letter_rows.add_skipped(admin, queue, head.position)
+    yield from key_rows.delete_parked(admin, queue, head.position)
+    yield from inbox_rows.mark_dead(admin, InboxKey(queue.consumer, head.id, head.source))
     return letter
 
 
@@ -295,12 +212,7 @@ def record_of_head(admin: AdminSteps, consumer: str, key: bytes, *, topic: str |
     found = yield from _find(admin, consumer, key, topic)
     if found.held_by:
         return (yield from record_of(admin, found.held_by[0]))[1]
-    row = yield admin.sql(
-        f"select topic, record_log, record_partition, record_offset, record_key, body, headers, timestamp_ms "
-        f"from {{s}}.parked where {KEY} order by position limit 1",
-        **found.queue,
-    )
-    return record_from(*row.rows[0]) if row.rows else None
+    return (yield from key_rows.head_record(admin, found.queue))
 
 
 def replace(
@@ -315,24 +227,19 @@ def replace(
         yield from edit(admin, found.held_by[0], body, actor)
         yield from redrive(admin, found.held_by[0], actor)
         return f"dead letter {found.held_by[0]} edited and redriven"
-    head = yield from _head(admin, found.queue)
+    head = yield from key_rows.lock_head(admin, found.queue)
     if head is None:
         raise Refused(f"nothing waits behind key {shown(key)!r}; `bothends keys retry` lets it go on")
-    yield admin.sql(
-        f"update {{s}}.parked set body = :body where {KEY} and position = :position",
-        **found.queue,
-        position=head.position,
-        body=body,
-    )
-    yield from _end_lease(admin, found.queue)
-    yield from go_on(admin, found.queue)
+    yield from key_rows.replace_body(admin, found.queue, head.position, body)
+    yield from key_rows.end_lease(admin, found.queue)
+    yield from key_rows.go_on(admin, found.queue)
     yield from audit(
         admin,
         actor,
         "keys replace",
         f"key {shown(key)} of {consumer}",
         {
-            "topic": found.queue["topic"],
+            "topic": found.queue.topic,
             "message_id": head.id,
             "source": head.source,
             "hash": bytes(head.hash).hex(),

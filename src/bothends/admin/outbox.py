@@ -16,26 +16,17 @@ from bothends.repairs.audit import Actor, audit
 from bothends.repairs.errors import NotThere, Refused
 from bothends.stores.common.requests import record_reply
 from bothends.stores.contract import AdminSteps
-from bothends.stores.message_names import is_named, name_in, of_task
-from bothends.stores.operations.queries import listed, named
+from bothends.stores.operations import held_rows
+from bothends.stores.operations.held_rows import HeldEvent, Request
 from bothends.stores.steps import Steps
 
 __all__ = ["dead", "keys", "replace", "request", "request_key"]
 
-Request = Literal["retry", "skip", "discard"]
-_NAMED_MAX = 10_000
 _DISCARDED = failure("discarded", "the broker has refused the request, and an operator has discarded it")
 
 
-def _held(admin: AdminSteps, which: str, limit: int, **params: Any) -> Steps[list[dict[str, Any]]]:
-    found = yield admin.sql(
-        "select seq, id, source, type, topic, key, state, attempts, reason, error, owner_request, {at:held_at}, {at:next_at}, "
-        f"{of_task('attributes')} from {{s}}.held where {which} order by seq limit :limit",
-        limit=limit,
-        **params,
-    )
-    rows = named(found, "seq id source type topic key state attempts reason error request at next_at name")
-    return [{**row, "key": shown(row["key"]), "name": name_in(row["type"], row["name"])} for row in rows]
+def _as_json(event: HeldEvent) -> dict[str, Any]:
+    return event._asdict() | {"key": shown(event.key)}
 
 
 def dead(
@@ -53,35 +44,31 @@ def dead(
 
     With ``seqs`` only these, at most 10,000; raises NotThere if one of them is not a dead event.
     """
-    params: dict[str, Any] = {}
-    which = "state = 'dead'" + (f" and seq in ({listed(params, 'seq', seqs[:_NAMED_MAX])})" if seqs else "")
-    if seqs and (missing := sorted(set(seqs) - {row["seq"] for row in (yield from _held(admin, which, len(seqs), **params))})):
-        raise NotThere(f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them")
-    which += " and reason = :reason" * bool(reason) + " and held_at < {ago:older}" * bool(older_than_s)
-    if name is not None:
-        has_name, of_name = is_named(admin, name, "attributes")
-        which = f"{which} and {has_name}"
-        params = params | of_name
-    which += "" if discarded else " and coalesce(owner_request, '') <> 'discard'"
-    return (yield from _held(admin, which, limit, **params, reason=reason, older=older_than_s))
+    if seqs:
+        there = yield from held_rows.dead(admin, seqs=seqs, limit=len(seqs))
+        if missing := sorted(set(seqs) - {event.seq for event in there}):
+            raise NotThere(f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them")
+    found = yield from held_rows.dead(
+        admin, seqs=seqs, limit=limit, reason=reason, older_than_s=older_than_s, name=name, discarded=discarded
+    )
+    return [_as_json(event) for event in found]
 
 
 def keys(admin: AdminSteps, *, limit: int = 100) -> Steps[list[dict[str, Any]]]:
     """Returns the first events of keys, and of unavailable topics, that wait."""
-    return (yield from _held(admin, "state in ('retrying', 'unavailable', 'dead') and not passed", limit))
+    return [_as_json(event) for event in (yield from held_rows.heads(admin, limit))]
 
 
 def request(admin: AdminSteps, seq: int, what: Request, actor: Actor) -> Steps[bool]:
     """Stores a request for one held event. Returns False if it was stored before."""
-    row = yield admin.sql("select id, source, state, owner_request from {s}.held where seq = :seq {lock}", seq=seq)
-    if not row.rows:
+    if (held := (yield from held_rows.lock(admin, seq))) is None:
         raise NotThere(f"no event {seq} is held in the outbox; `bothends dead list --outbox` shows them")
-    id_, source, state, asked = row.rows[0]
+    id_, source, state, asked = held
     if state == "behind":
         raise Refused(f"event {seq} waits behind another of its key; act on that one: `bothends keys list --outbox`")
     if asked == what:
         return False
-    yield admin.sql("update {s}.held set owner_request = :what where seq = :seq", what=what, seq=seq)
+    yield from held_rows.save_request(admin, seq, what)
     if what == "discard" and state == "dead":  # if it is a request, its caller waits; any other event may yet be published
         yield from record_reply(admin, source, id_, _DISCARDED)
     yield from audit(admin, actor, f"outbox {what}", f"event {seq}", {"id": id_, "state": state})
@@ -98,17 +85,13 @@ def request_key(
 
 
 def _head(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[int]:
-    found = yield admin.sql(
-        f"select topic, min(seq) from {{s}}.held where key = :key and state <> 'behind' and not passed "
-        f"{'' if topic is None else 'and topic = :topic'} group by topic order by topic",
-        key=key,
-        topic=topic,
-    )
-    if not found.rows:
+    heads = yield from held_rows.heads_of_key(admin, key, topic)
+    if not heads:
         raise NotThere(f"no key {shown(key)!r} waits in the outbox; `bothends keys list --outbox` shows them")
-    if len(found.rows) > 1:
-        raise Refused(f"key {shown(key)!r} waits in {', '.join(r[0] for r in found.rows)}; say which with --topic")
-    return int(found.rows[0][1])
+    if len(heads) > 1:
+        raise Refused(f"key {shown(key)!r} waits in {', '.join(heads)}; say which with --topic")
+    [seq] = heads.values()
+    return seq
 
 
 def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: Actor, *, topic: str | None = None) -> Steps[str]:
@@ -117,18 +100,15 @@ def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: Actor, *, 
     The event must be dead: of others, a relay may have a copy in memory.
     """
     seq = yield from _head(admin, key, topic)
-    row = yield admin.sql("select id, body from {s}.held where seq = :seq and state = 'dead' {lock}", seq=seq)
-    if not row.rows:
+    if (event := (yield from held_rows.lock_dead(admin, seq))) is None:
         raise Refused(f"event {seq} is still being tried; replace it once it is dead")
-    id_, old = row.rows[0]
-    yield admin.sql(
-        "update {s}.held set body = :body, owner_request = 'retry' where seq = :seq and state = 'dead'", body=body, seq=seq
-    )
+    id_, old = event
+    yield from held_rows.replace_body(admin, seq, body)
     yield from audit(
         admin,
         actor,
         "outbox replace",
         f"event {seq}",
-        {"id": id_, "hash": content_hash(None if old is None else bytes(old)).hex(), "edited_hash": content_hash(body).hex()},
+        {"id": id_, "hash": content_hash(old).hex(), "edited_hash": content_hash(body).hex()},
     )
     return f"event {seq} has its new body; a relay publishes it"

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from bothends.admin.console import Console
 from bothends.asking.reply_rows import is_over
-from bothends.repairs.dead_letters import DeadLetter
 from bothends.repairs.redrive import READ_MAX, REFUSABLE, Decision, refusal, sorting
 from bothends.stores.contract import AdminSteps
-from bothends.stores.rows import unpack_headers
+from bothends.stores.operations import dead_letter_rows
+from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
 __all__ = ["Preview", "expired_requests", "preview"]
@@ -39,13 +39,7 @@ def preview(
     read_max: int = READ_MAX,
 ) -> Steps[Preview]:
     """Sorts ``letters`` by what a redrive with these ``decisions`` would do now."""
-    found = yield admin.sql(
-        """select id, (select case when i.state in ('p', 'k') then 'known' when i.hash <> d.hash then 'other' end
-               from {s}.inbox i where i.consumer = d.consumer and i.id = d.message_id and i.source = d.source)
-           from {s}.dead_letters d where id {any:ids}""",
-        ids=admin.values(letter.id for letter in letters),
-    )
-    inbox = {id_: row for id_, row in found.rows if row}
+    inbox = yield from dead_letter_rows.inbox_matches(admin, [letter.id for letter in letters])
     over = set((yield from expired_requests(console, admin, letters)))
     refused = dict[int, str]()
     needless = list[int]()
@@ -79,10 +73,7 @@ def expired_requests(console: Console, admin: AdminSteps, letters: Sequence[Dead
 
 def _has_expired(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
     """A request whose handler with ``effects=True`` has started once does not expire."""
-    found = yield admin.sql(
-        """select headers, {at:moment} from {s}.dead_letters d, (select {now} as moment) clock
-           where d.id = :id and not exists (select 1 from {s}.effects e where e.consumer = d.consumer
-               and e.message_id = d.message_id and e.source = d.source and not (e.name = '(deadline)' and e.key = 'missed'))""",
-        id=letter.id,
-    )
-    return any(is_over(dict(unpack_headers(bytes(headers))), now) for headers, now in found.rows)
+    if (found := (yield from dead_letter_rows.headers_unless_started(admin, letter.id))) is None:
+        return False
+    headers, now = found
+    return is_over(dict(headers), now)

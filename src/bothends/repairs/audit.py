@@ -12,6 +12,8 @@ from bothends.errors import ConfigError
 from bothends.repairs.errors import NotThere, Refused, TooSlow
 from bothends.stores.consumers import Recorded, by_name, recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import audit_log
+from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted, listed, named
 from bothends.stores.steps import Steps
 
@@ -56,24 +58,9 @@ class Actor:
 
 def audit(admin: AdminSteps, actor: Actor, verb: str, target: str, detail: Mapping[str, Any]) -> Steps[None]:
     """Writes the audit row. Call it in the transaction of the command itself."""
-    yield admin.sql(
-        "insert into {s}.audit (by, reason, verb, target, detail) values (:by, :reason, :verb, :target, :detail)",
-        by=actor.by,
-        reason=actor.reason,
-        verb=verb,
-        target=target[:TEXT_MAX],
-        detail=json.dumps(detail)[:16_000],
-    )._replace(rows=False)
-
-
-def audit_rows(admin: AdminSteps, limit: int = 100, *, before: int | None = None) -> Steps[list[dict[str, Any]]]:
-    """Returns the newest audit rows, or those before the one with this id."""
-    found = yield admin.sql(
-        "select id, {at:at}, by, reason, verb, target, detail from {s}.audit where id < :before order by id desc limit :limit",
-        limit=limit,
-        before=2**63 - 1 if before is None else before,
+    yield from audit_log.add(
+        admin, by=actor.by, reason=actor.reason, verb=verb, target=target[:TEXT_MAX], detail=json.dumps(detail)[:16_000]
     )
-    return named(found, "id at by reason verb target detail")
 
 
 def consumer_row(admin: AdminSteps, name: str) -> Steps[Recorded]:

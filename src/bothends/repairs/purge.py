@@ -16,20 +16,19 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
-from typing import Any, get_args
 
 from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
 from bothends.repairs.retentions import Retention, record
 from bothends.service import Consumer
-from bothends.stores import answered, kept_events
-from bothends.stores.carried_over import note_row
+from bothends.stores import kept_events
 from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
-from bothends.stores.consumers import Seen, by_name, recorded, seen_row
+from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.operations import purge_rows
 from bothends.stores.received_manifests import unsettled_s
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
@@ -50,80 +49,6 @@ __all__ = [
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
 _SLOW_S, _QUICK_S = 0.25, 0.05
-_KEYS = {
-    "inbox": "consumer, id, source",
-    "blocked_keys": "consumer, topic, key, keyed",
-    "sequences": "consumer, topic, key",
-    "parked": "consumer, topic, key, keyed, position",
-    "dead_letters": "id",
-    "runs": "id",
-    "effects": "consumer, message_id, source, name",
-    "consumer_hours": "consumer, hour",
-    "dead_counts": "id",
-    "dead_holds": "consumer, fingerprint",
-    "sources": "id",
-    "manifests": "id",
-    "dropped": "consumer, id, source",
-    "resent_keys": "consumer, resend, topic, key",
-}
-"""The tables with rows of consumers, each with its primary key."""
-
-
-def _limited(table: str, key: str, rows: str) -> str:
-    """Returns a statement that deletes up to ``:limit`` of ``rows``, and waits for no lock. Without MATERIALIZED, PostgreSQL
-    may choose again for each row, and exceed the limit. Without the 0, SQLite may search only by those columns of the key that
-    have the type of the first, and so read all rows of a consumer."""
-    return (
-        f"delete from {{s}}.{table} where (0, {key}) in (with chosen as materialized ("
-        f"select {key} from {{s}}.{table} e where {rows} limit :limit {{skipof:e}}) select 0, {key} from chosen)"
-    )
-
-
-_INBOX = _limited(
-    "inbox",
-    "consumer, id, source",
-    """
-    consumer = :consumer and state = 'p' and changed_at < {ago:cutoff_s} and expires is null order by changed_at""",
-)
-_EXPIRED = _limited("inbox", "consumer, id, source", "expires < {unix} order by expires")
-# Without statistics PostgreSQL expects so few rows to pass an equality that it reads the whole table. COALESCE hides it.
-_OF_SOURCE = "coalesce(e.source = cast(:source as text), true)"
-_OF_SERVICE = "(cast(:service as text) is null or e.consumer + 0 in (select id from {s}.consumers where service = :service))"
-_GIVEN_IDS = _limited("given_ids", "id, source", _OF_SOURCE + " and given_at < {ago:keep_s} order by given_at")
-_LETTERS = _limited(
-    "dead_letters",
-    "id",
-    _OF_SERVICE
-    + """
-    and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""",
-)
-# The record of an outside call must outlive its message's inbox row: otherwise a later copy would make the call again.
-# Not NOT EXISTS: PostgreSQL might read the whole inbox for each batch.
-_EFFECTS = _limited(
-    "effects",
-    "consumer, message_id, source, name",
-    _OF_SERVICE
-    + """
-    and e.changed_at < {ago:keep_s} and coalesce(e.state in ('completed', 'refused', 'not_sent'), false)
-    and coalesce(
-        (select false from {s}.inbox i where i.consumer = e.consumer and i.id = e.message_id and i.source = e.source),
-        (select false from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
-         and d.state in ('open', 'redriven') limit 1), true)
-    order by e.changed_at""",
-)
-_REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
-_RESULTS = _limited("tasks", "id, source", "check_at < {unix} and coalesce(state = 'ended', false) order by check_at")
-_JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:keep_s}")
-_TRENDS = _limited("dead_counts", "id", "hour between 1 and cast({unix} / 3600 as bigint) - 48")
-_HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
-_KEPT = _limited("kept", "id", "source = :source and at < {unix} - :keep_s and manifest is not null order by at, id")
-"""A page never goes before an earlier one of the same time: a resend learns from later pages what has overtaken an event."""
-_DROPPED = _limited(
-    "dropped",
-    "consumer, id, source",
-    "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer) order by at",
-)
-_PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < {unix} - :keep_s")
 _PAGES_AT_ONCE = 20
 """A kept page may have megabytes, so a batch has this share of the usual rows."""
 _UNSETTLED_MAX_S = 30 * 86_400.0
@@ -132,9 +57,8 @@ _LOST_S = 90 * 86_400.0
 """Seconds after which the call of a task is taken as lost if no inbox knows it."""
 _SKEW_S = 3_600.0
 """Seconds by which the clocks of a producer's and a consumer's database may differ, if the inbox keeps four times as long."""
-# Ids grow with time, so it is enough to look at the lowest ones, and no index on the time is needed.
-_AUDIT = """delete from {s}.audit where id in (
-    select id from (select id, at from {s}.audit order by id limit :limit) oldest where at < {ago:keep_s})"""
+_Delete = Callable[[int], Steps[int]]
+"""Deletes up to so many rows, and returns their number."""
 
 
 def _always() -> bool:
@@ -171,18 +95,10 @@ def keeps_of(consumers: Sequence[Consumer], broker: Broker | None) -> list[float
 
 def with_old_rows(admin: AdminSteps, keeps: Mapping[str, float | None], grace_s: float) -> Steps[dict[str, float | None]]:
     """Alone. Returns ``keeps`` without the consumers of which ``purge`` would remove nothing. One statement serves all."""
-    processed = "from {s}.inbox i where i.consumer = c.id and i.state = 'p'"
-    found = yield admin.sql(
-        f"select c.name, (select {{age:i.changed_at}} {processed} order by i.changed_at limit 1), "
-        f"(select {{age:i.changed_at}} {processed} and i.changed_at < {{ago:grace_s}} order by i.changed_at desc limit 1), "
-        "(select 1 from {s}.dropped d where d.consumer = c.id order by d.at limit 1) "
-        "from {s}.consumers c where c.name {text:names}",
-        names=admin.values(keeps),
-        grace_s=grace_s,
-    )
+    ages = yield from purge_rows.inbox_ages(admin, keeps, grace_s)
     young = {
         name
-        for name, oldest_s, last_s, has_dropped in found.rows
+        for name, oldest_s, last_s, has_dropped in ages
         if not has_dropped and (last_s is None or (keep_s := keeps[name]) is None or oldest_s < last_s + keep_s)
     }
     return {name: keep_s for name, keep_s in keeps.items() if name not in young}
@@ -202,17 +118,16 @@ def purge(
     """Purges what one service has: inboxes, given ids, and history. ``keeps``: the answer of ``keep_of`` by full name.
     ``retentions``: the answer of ``retentions_beside``."""
     known = run(recorded(admin.table), connection)
-    _batches(connection, admin, "results of tasks", purged, keep_going, partial(_delete, admin, _RESULTS))
+    _batches(connection, admin, "results of tasks", purged, keep_going, partial(purge_rows.delete_task_results, admin))
     _batches(connection, admin, "", Purged(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))  # before the inbox
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
             purge_inbox(
                 connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged, keep_going=keep_going
             )
-            _batches(
-                connection, admin, "dropped events", purged, keep_going, partial(_delete, admin, _DROPPED, consumer=row.id)
-            )
-    _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(_delete, admin, _EXPIRED))
+            dropped = partial(purge_rows.delete_dropped, admin, consumer=row.id)
+            _batches(connection, admin, "dropped events", purged, keep_going, dropped)
+    _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
     stored = in_transaction(connection, partial(record, admin, retentions))
@@ -222,32 +137,28 @@ def purge(
     all_told = all(one.service in stored for one in known if one.service)
     same_source = [one for one in every if one.source == own.source]
 
-    def remove(what: str, text: str, keep_s: float, **whose: Any) -> None:
-        _batches(connection, admin, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, **whose))
+    def remove(what: str, delete: _Delete) -> None:
+        _batches(connection, admin, what, purged, keep_going, delete)
 
     for source, sharing in [(own.source, same_source), *([(None, every)] if all_told else [])]:
         purge_given_ids(
             connection, admin, max(one.given_ids_s for one in sharing), source=source, purged=purged, keep_going=keep_going
         )
         if history:
-            remove("requests", _REQUESTS, max(one.history_s for one in sharing), source=source)
+            history_s = max(one.history_s for one in sharing)
+            remove("requests", partial(purge_rows.delete_requests, admin, keep_s=history_s, source=source))
     if history:
-        remove("dead letters", _LETTERS, own.history_s, service=own.service)
-        remove("effects", _EFFECTS, own.history_s, service=own.service)
-        remove("probes", _PROBES, own.history_s, service=own.service)
+        remove("dead letters", partial(purge_rows.delete_dead_letters, admin, keep_s=own.history_s, service=own.service))
+        remove("effects", partial(purge_rows.delete_effects, admin, keep_s=own.history_s, service=own.service))
+        remove("probes", partial(purge_rows.delete_probes, admin, keep_s=own.history_s, service=own.service))
         longest_s = max(one.history_s for one in every) if all_told else None
         purge_history(connection, admin, longest_s, purged=purged, keep_going=keep_going)
 
 
 def inbox_cutoff_s(admin: AdminSteps, consumer: int, keep_s: float, grace_s: float) -> Steps[float | None]:
     """Returns the age from which rows are removed: it counts from the newest activity older than ``grace_s``. None: no rows."""
-    last = yield admin.sql(
-        "select {age:changed_at} from {s}.inbox where consumer = :consumer and state = 'p' "
-        "and changed_at < {ago:grace_s} order by changed_at desc limit 1",
-        consumer=consumer,
-        grace_s=grace_s,
-    )
-    return float(last.rows[0][0]) + keep_s if last.rows else None
+    last_s = yield from purge_rows.last_activity_s(admin, consumer, grace_s)
+    return None if last_s is None else last_s + keep_s
 
 
 def purge_inbox(
@@ -270,7 +181,7 @@ def purge_inbox(
     run(_note_purge(admin, consumer, cutoff_s, keep_s), connection)
 
     def batch(limit: int) -> Steps[int]:  # the age grows, so that a long purge does not pass the time that it has noted
-        return _delete(admin, _INBOX, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
+        return purge_rows.delete_inbox_rows(admin, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
 
     _batches(connection, admin, f"inbox {name}", purged, keep_going, batch)
 
@@ -279,23 +190,13 @@ def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[Non
     """Alone. Counts all rows as purged that may have been: earlier releases remove rows, oldest first, and record
     nothing."""
     if (cutoff_s := (yield from inbox_cutoff_s(admin, consumer, keep_s, 0.0))) is not None:
-        oldest = yield admin.sql(
-            "select {age:changed_at} from {s}.inbox where consumer = :consumer and state = 'p' and expires is null "
-            "order by changed_at limit 1",
-            consumer=consumer,
-        )
-        yield from _note_purge(admin, consumer, max([cutoff_s, *(float(age_s) for (age_s,) in oldest.rows)]), keep_s)
+        oldest_s = yield from purge_rows.oldest_processed_s(admin, consumer)
+        yield from _note_purge(admin, consumer, cutoff_s if oldest_s is None else max(cutoff_s, oldest_s), keep_s)
 
 
 def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float) -> Steps[None]:
     """Alone. Records, before rows go, that the inbox no longer proves events of that time to be new."""
-    yield admin.change(
-        "update {s}.consumers set purged_until = {unix} - :age_s where id = :consumer and purged_until < {unix} - :age_s and ("
-        "purged_until > 0 or started_at < {ago:age_s} or (select changed_at from {s}.inbox where consumer = :consumer and "
-        "state = 'p' order by changed_at limit 1) < {ago:age_s})",
-        consumer=consumer,
-        age_s=cutoff_s - min(_SKEW_S, keep_s / 4),
-    )
+    yield from purge_rows.note_purged(admin, consumer, cutoff_s - min(_SKEW_S, keep_s / 4))
 
 
 def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, keep_going: Callable[[], bool] = _always) -> None:
@@ -303,7 +204,7 @@ def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, kee
 
     def pages(source: str, keep_s: float, limit: int) -> Steps[int]:
         most = max(1, limit // _PAGES_AT_ONCE)
-        count = yield from _delete(admin, _KEPT, most, source=source, keep_s=keep_s)
+        count = yield from purge_rows.delete_kept_pages(admin, most, source=source, keep_s=keep_s)
         purged.rows["kept pages"] += count
         return limit if count == most else 0
 
@@ -323,11 +224,17 @@ def purge_history(
     older than ``keep_s`` (None: keeps them), of every service. Also removes old trends, ended holds, and the rows of
     forgotten consumers."""
     purge_forgotten(connection, admin, purged=purged, keep_going=keep_going)
-    aged = {"dead letters": _LETTERS, "effects": _EFFECTS, "requests": _REQUESTS, "audit": _AUDIT, "redrive jobs": _JOBS}
-    for what, text in (({} if keep_s is None else aged) | {"trends": _TRENDS, "holds": _HOLDS}).items():
-        _batches(
-            connection, admin, what, purged, keep_going, partial(_delete, admin, text, keep_s=keep_s, service=None, source=None)
-        )
+    deletes: dict[str, _Delete] = {}
+    if keep_s is not None:
+        deletes["dead letters"] = partial(purge_rows.delete_dead_letters, admin, keep_s=keep_s, service=None)
+        deletes["effects"] = partial(purge_rows.delete_effects, admin, keep_s=keep_s, service=None)
+        deletes["requests"] = partial(purge_rows.delete_requests, admin, keep_s=keep_s, source=None)
+        deletes["audit"] = partial(purge_rows.delete_audit_rows, admin, keep_s=keep_s)
+        deletes["redrive jobs"] = partial(purge_rows.delete_redrive_jobs, admin, keep_s=keep_s)
+    deletes["trends"] = partial(purge_rows.delete_trends, admin)
+    deletes["holds"] = partial(purge_rows.delete_holds, admin)
+    for what, delete in deletes.items():
+        _batches(connection, admin, what, purged, keep_going, delete)
 
 
 def purge_forgotten(
@@ -339,24 +246,12 @@ def purge_forgotten(
 ) -> None:
     """Removes every row of the consumers that ``consumers forget`` has marked, and then the consumers."""
     for one in [one for one in run(recorded(admin.table), connection) if not one.service]:
-        for table, key in _KEYS.items():
-            text = (
-                f"delete from {{s}}.{table} where (0, {key}) in "
-                f"(select 0, {key} from {{s}}.{table} where consumer = :consumer limit :limit)"
-            )
-            _batches(
-                connection, admin, table.replace("_", " "), purged, keep_going, partial(_delete, admin, text, consumer=one.id)
-            )
+        for table in purge_rows.CONSUMER_TABLES:
+            delete = partial(purge_rows.delete_rows_of, admin, table=table, consumer=one.id)
+            _batches(connection, admin, table.replace("_", " "), purged, keep_going, delete)
         if keep_going():
-            text = "delete from {s}.meta where name like :rows"
-            for rows in (
-                note_row(one.id),
-                *answered.rows_of(one.id),
-                *(seen_row(kind, one.id, "%") for kind in get_args(Seen)),
-            ):
-                in_transaction(connection, partial(_delete, admin, text, rows=rows))
-            text = "delete from {s}.consumers where id = :id and service = ''"
-            in_transaction(connection, partial(_delete, admin, text, id=one.id))
+            for deletion in purge_rows.last_deletions(admin, one.id):
+                in_transaction(connection, deletion)
 
 
 def purge_given_ids(
@@ -369,9 +264,8 @@ def purge_given_ids(
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes ids that callers gave for ``source`` (None: any) more than ``keep_s`` ago. They may then be used again."""
-    _batches(
-        connection, admin, "given ids", purged, keep_going, partial(_delete, admin, _GIVEN_IDS, keep_s=keep_s, source=source)
-    )
+    delete = partial(purge_rows.delete_given_ids, admin, keep_s=keep_s, source=source)
+    _batches(connection, admin, "given ids", purged, keep_going, delete)
 
 
 def _batches(
@@ -380,7 +274,7 @@ def _batches(
     what: str,
     purged: Purged,
     keep_going: Callable[[], bool],
-    make: Callable[[int], Steps[int]],
+    make: _Delete,
 ) -> None:
     limit = _BATCH_FIRST
     while keep_going():
@@ -406,8 +300,3 @@ def _batch(connection: Connection, admin: AdminSteps, make: Callable[[], Steps[i
             if fault_of(error) is not StoreFault.CONTENTION:
                 raise
     return in_transaction(connection, make)
-
-
-def _delete(admin: AdminSteps, text: str, limit: int = 1, **params: Any) -> Steps[int]:
-    """The limit becomes part of the text: a generic plan would take it for a tenth of the table, and read all of that."""
-    return (yield admin.sql(text.replace(":limit", f"{limit:d}"), **params)).count

@@ -23,13 +23,15 @@ from bothends.codecs.cloudevents import is_name
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers
 from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.dead_letters import INBOX, DeadLetter, is_held, let_key_go, locked, other_holds
+from bothends.repairs.dead_letters import let_key_go, locked, other_holds
 from bothends.repairs.errors import Refused
 from bothends.repairs.topic_records import pages
-from bothends.stores.common.parked_messages import KEY
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import dead_letter_rows, effect_rows, inbox_rows, key_rows
+from bothends.stores.operations.dead_letter_rows import DeadLetter
+from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.steps import Steps, run
 
 __all__ = ["READ_MAX", "REFUSABLE", "Decision", "Outcome", "Sorted", "decision", "redrive", "refusal", "sort", "sorting"]
@@ -40,19 +42,6 @@ READ_MAX = 100_000
 REFUSABLE = ("conflict", "outcome_unknown")
 """Reasons for which a redrive without decisions may be refused."""
 _UNKNOWN = ("unknown", "in_progress")
-_EFFECTS = "consumer = :consumer and message_id = :id and source = :source"
-_HASH = "(select hash from {s}.dead_letters where id = :letter)"
-_NAMESAKES = f"""select 'copy', d.id from {{s}}.dead_letters d where {_EFFECTS} and state in ('redriven', 'done')
-        and redrives > 0 and hash = {_HASH} and hash <> (select hash from {{s}}.inbox where {INBOX} and state in ('d', 'x'))
-    union all select 'dead', d.id from {{s}}.dead_letters d where {_EFFECTS} and state = 'open' and reason <> 'conflict'
-        and hash <> {_HASH} and hash = (select hash from {{s}}.inbox where {INBOX} and state = 'd')
-    union all select 'processed', null from {{s}}.inbox where {INBOX} and state = 'p' and hash <> {_HASH}
-        and length(hash) > 0 and length({_HASH}) > 0
-    union all select 'waiting', null from {{s}}.parked where {INBOX}
-        and body <> (select body from {{s}}.dead_letters where id = :letter)
-        and exists (select 1 from {{s}}.inbox where {INBOX} and state = 'k')
-    order by 1 limit 1"""
-"""What stands against a redrive if the dead letter's inbox row belongs to another content, and so tells nothing of its runs."""
 _AGAINST = {
     "copy": "dead letter {letter} is a copy of dead letter {other}, which was redriven already; discard this one",
     "dead": "dead letter {letter}: {id} is dead letter {other} too, with other content; redrive or discard that one first",
@@ -60,6 +49,7 @@ _AGAINST = {
     "send the second fact under an id of its own",
     "waiting": "dead letter {letter}: {id} waits for its run already, with another body; redrive this one if that fails",
 }
+"""The refusal for each kind of ``Namesake``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,26 +88,20 @@ def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[
     letter = yield from locked(admin, letter_id)
     if letter.state in ("redriven", "done"):
         return "already_waiting" if letter.state == "redriven" else "already_done"
-    if why := (yield from refusal(admin, letter, decisions or {}, lock="{lock}")):
+    if why := (yield from refusal(admin, letter, decisions or {}, lock=True)):
         raise Refused(why)
     yield from _decide(admin, letter, decisions or {})
     outcome = yield from _inbox_back(admin, letter)
     if outcome != "redriven":
         yield from let_key_go(admin, letter)
         # Only a parked message closes a redriven dead letter. The one that waits has its own, or makes one if it fails.
-        state = "done" if outcome == "already_done" else "discarded"
-        yield admin.sql(
-            "update {s}.dead_letters set state = :state, changed_at = {now} where id = :id", state=state, id=letter_id
-        )
+        yield from dead_letter_rows.close(admin, letter_id, "done" if outcome == "already_done" else "discarded")
         detail = {"consumer": letter.consumer, "message_id": letter.message_id, "outcome": outcome}
         if outcome == "already_waiting":
             yield from audit(admin, actor, "dead discard", f"dead letter {letter_id}", detail)
         return outcome
     yield from _park(admin, letter)
-    yield admin.sql(
-        "update {s}.dead_letters set state = 'redriven', redrives = redrives + 1, changed_at = {now} where id = :id",
-        id=letter_id,
-    )
+    yield from dead_letter_rows.mark_redriven(admin, letter_id)
     yield from audit(
         admin,
         actor,
@@ -133,13 +117,15 @@ def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[
     return "redriven"
 
 
-def refusal(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision], lock: str = "") -> Steps[str | None]:
+def refusal(
+    admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision], *, lock: bool = False
+) -> Steps[str | None]:
     """Returns why the dead letter cannot be redriven with these decisions, or None. It only reads, so previews call it too."""
     if letter.reason == "conflict":
         return _AGAINST["processed"].format(letter=letter.id, id=letter.message_id)
     if decisions or letter.reason == "outcome_unknown":
-        found = yield admin.sql(f"select name, state, decided_by from {{s}}.effects where {_EFFECTS} {lock}", **letter.inbox)
-        undecided = sorted({name for name, state, _ in found.rows if state in _UNKNOWN} - set(decisions))
+        effects = yield from effect_rows.states(admin, letter.inbox, lock=lock)
+        undecided = sorted({name for name, state, _ in effects if state in _UNKNOWN} - set(decisions))
         if letter.reason == "outcome_unknown" and undecided:
             return (
                 f"dead letter {letter.id}: whether {undecided[0]!r} happened is unknown. Find out, then say so: "
@@ -148,22 +134,21 @@ def refusal(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decis
             )
         for name, made in decisions.items():
             if not any(
-                state in (*_UNKNOWN, "not_sent") or by == made.verdict == "done" for one, state, by in found.rows if one == name
+                state in (*_UNKNOWN, "not_sent") or by == made.verdict == "done" for one, state, by in effects if one == name
             ):
                 return f"dead letter {letter.id} has no open effect {name!r}; `bothends dead show {letter.id}` lists them"
-    for what, other in (yield admin.sql(_NAMESAKES, **letter.inbox, letter=letter.id)).rows:
-        return _AGAINST[what].format(letter=letter.id, id=letter.message_id, other=other)
+    if (namesake := (yield from dead_letter_rows.namesake_of(admin, letter))) is not None:
+        return _AGAINST[namesake.kind].format(letter=letter.id, id=letter.message_id, other=namesake.letter_id)
     return None
 
 
 def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision]) -> Steps[None]:
     for name, made in decisions.items():
         # With "repeat", the operator overrides the handler's own if_unknown=, which would hold the key again.
-        yield admin.sql(
-            f"update {{s}}.effects set state = :state, decided_by = :verdict, changed_at = {{now}}, result = case "
-            f"when :state = 'completed' then cast(:result as {admin.blob}) else result end where {_EFFECTS} and name = :name",
-            **letter.inbox,
-            name=name,
+        yield from effect_rows.decide(
+            admin,
+            letter.inbox,
+            name,
             state="completed" if made.verdict == "done" else "not_sent",
             verdict=made.verdict,
             result=made.result,
@@ -171,44 +156,28 @@ def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decis
 
 
 def _inbox_back(admin: AdminSteps, letter: DeadLetter) -> Steps[Outcome]:
-    changed = yield admin.sql(
-        f"update {{s}}.inbox set state = 'k', changed_at = {{now}} where {INBOX} and state in ('d', 'x')", **letter.inbox
-    )
-    if changed.count:
+    if (yield from inbox_rows.mark_parked(admin, letter.inbox)):
         return "redriven"
-    row = yield admin.sql(f"select state from {{s}}.inbox where {INBOX}", **letter.inbox)
-    if not row.rows:
+    is_processed = yield from inbox_rows.is_processed(admin, letter.inbox)
+    if is_processed is None:
         return "redriven"  # no inbox row: the message could not be decoded, or the consumer has inbox=False
-    return "already_done" if row.rows[0][0] == "p" else "already_waiting"
+    return "already_done" if is_processed else "already_waiting"
 
 
 def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
     queue = letter.queue
     if letter.key is None:  # it could not be decoded, so it has no key: it waits alone, under its position in the log
         alone = f"{letter.topic}/{letter.partition}/{letter.offset}{letter.log and '/' + letter.log}"
-        queue |= {"keyed": False, "key": alone.encode()}
+        queue = queue._replace(keyed=False, key=alone.encode())
     # The key first: a worker that receives a later message of this key must find it blocked. If another dead letter holds the
     # key, the message waits until that one is settled; otherwise those behind that one would overtake it.
-    if not letter.keyed or not (yield from is_held(admin, queue)) or not (yield from other_holds(admin, letter)):
-        yield admin.sql(
-            "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at) "
-            "values (:consumer, :topic, :keyed, :key, 'retrying', {now}) "
-            "on conflict (consumer, topic, key, keyed) do update set state = 'retrying', next_at = {now}",
-            **queue,
-        )
-    # The hash stays that of the original body, with which copies from the broker's log are compared.
-    yield admin.sql(
-        f"""insert into {{s}}.parked (consumer, topic, keyed, key, position, source, id, type, hash, record_log,
-               record_partition, record_offset, timestamp_ms, record_key, body, headers, attempts, crashes, redrives,
-               dead_letter, reason, error, history)
-           select consumer, topic, :keyed, :key, position, source, message_id, type, coalesce(hash, cast('' as {admin.blob})),
-               record_log, record_partition, record_offset, timestamp_ms, record_key, body, headers, 0, 0, redrives + 1, id,
-               reason, error, history
-           from {{s}}.dead_letters where id = :id
-           on conflict do nothing""",
-        **queue,
-        id=letter.id,
-    )
+    if (
+        not letter.keyed
+        or not (yield from key_rows.is_held_once_locked(admin, queue))
+        or not (yield from other_holds(admin, letter))
+    ):
+        yield from key_rows.block(admin, queue)
+    yield from key_rows.park_letter(admin, queue, letter.id)
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +213,7 @@ def sorting(
     for letter in letters:
         if letter.old_copy or not letter.keyed or letter.key is None:
             continue
-        if not (yield from _is_held(admin, letter)):
+        if not (yield from key_rows.is_held(admin, letter.queue)):
             partitions.setdefault((letter.consumer, letter.topic, letter.partition), []).append(letter)
     resent = [letter for letter in letters if letter.old_copy and letter.keyed]  # later events lie before them in the log
     gone = {letter.id for letter in resent}
@@ -292,19 +261,11 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
     return found, not expired and next(records, None) is None
 
 
-def _is_held(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
-    found = yield admin.sql(f"select 1 from {{s}}.blocked_keys where {KEY} and state = 'held'", **letter.queue)
-    return bool(found.rows)
-
-
 def _was_processed(admin: AdminSteps, consumer: int, headers: Headers, ignored: set[str]) -> Steps[bool]:
     names = {name.lower(): value.decode(errors="replace") for name, value in headers}
     if not is_name(names.get("ce_id", "")) or not is_name(names.get("ce_source", "")):
         return True  # a foreign format: handled, since the group's position is past it
-    found = yield admin.sql(
-        "select state from {s}.inbox where consumer = :consumer and id = :id and source = :source",
-        consumer=consumer,
-        id=names["ce_id"],
-        source=names["ce_source"],
-    )
-    return found.rows[0][0] == "p" if found.rows else names.get("ce_type") not in ignored  # no row: ignored, or purged since
+    is_processed = yield from inbox_rows.is_processed(admin, InboxKey(consumer, names["ce_id"], names["ce_source"]))
+    if is_processed is None:  # no row: ignored, or purged since
+        return names.get("ce_type") not in ignored
+    return is_processed

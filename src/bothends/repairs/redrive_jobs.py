@@ -17,13 +17,14 @@ from typing import Any
 
 from bothends.errors import ConfigError
 from bothends.repairs.audit import Actor, audit
-from bothends.repairs.dead_letters import Filter, conditions
+from bothends.repairs.dead_letters import Filter, selection_of
 from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import Decision, decision, redrive
 from bothends.stores.connection import Connection
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.operations.queries import named
+from bothends.stores.operations import dead_letter_rows, redrive_job_rows
+from bothends.stores.operations.redrive_job_rows import COUNTS, Job
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 
@@ -39,20 +40,6 @@ _RECENT_MAX = 1_000
 _LOOK_S, _TAKE_OVER_S, _UNATTENDED_S = 0.2, 3.0, 10.0
 _LOCK_S, _FROZEN_S = 0.2, 10.0
 """Seconds that a batch waits for a lock, and that it keeps its own if its process freezes."""
-_COUNTS = ("waiting", "done", "failed_again", "skipped", "refused")
-_FIELDS = (
-    "id",
-    "state",
-    "by",
-    "reason",
-    "consumers",
-    "fingerprint",
-    "rate",
-    "stop_after_failures",
-    "total",
-    *_COUNTS,
-    "refusals",
-)
 
 
 def start(
@@ -74,58 +61,31 @@ def start(
         raise ConfigError(f"a redrive cannot have the rate {rate:g}; give 0.001 to 10000 dead letters per second")
     if stop_after_failures is not None and not 1 <= stop_after_failures <= JOB_MAX:
         raise ConfigError(f"a redrive cannot stop after {stop_after_failures} failures; give 1 to {JOB_MAX}")
-    where, params = yield from conditions(admin, wanted)
+    selection = yield from selection_of(admin, wanted)
     request = hashlib.sha256(json.dumps(astuple(wanted)).encode()).hexdigest() if wanted.seen else None
-    made = yield admin.sql(
-        """insert into {s}.redrive_jobs (request, by, reason, fingerprint, decisions, rate, stop_after_failures, at, changed_at)
-           values (:request, :by, :reason, :fingerprint, :decisions, :rate, :failures, {now}, {now})
-           on conflict do nothing returning id""",
+    number = yield from redrive_job_rows.add(
+        admin,
         request=request,
         by=actor.by,
         reason=actor.reason,
         fingerprint=wanted.fingerprint or "",
+        decisions=[str(one) for one in (decisions or {}).values()],
         rate=rate,
-        decisions=json.dumps([str(one) for one in (decisions or {}).values()]),
-        failures=stop_after_failures,
+        stop_after_failures=stop_after_failures,
     )
-    if not made.rows:
-        return int((yield admin.sql("select id from {s}.redrive_jobs where request = :request", request=request)).rows[0][0])
-    number = int(made.rows[0][0])
-    chosen = yield admin.sql(
-        f"""insert into {{s}}.redrive_letters (job, position, letter, state, redrives)
-            select :job, d.position, d.id, d.state, d.redrives from {{s}}.dead_letters d
-            join {{s}}.consumers c on c.id = d.consumer where {where} order by d.position, d.id limit :most""",
-        **params,
-        job=number,
-        most=max(0, min(most, JOB_MAX)),
-    )
-    consumers = [wanted.consumer] if wanted.consumer else (yield from _consumers(admin, number))
-    yield admin.change(
-        "update {s}.redrive_jobs set total = :total, consumers = :consumers, state = :state, "
-        "next_at = case when :busy then {now} end where id = :job",
-        job=number,
-        total=chosen.count,
-        consumers=json.dumps(consumers),
-        busy=chosen.count > 0,
-        state="running" if chosen.count else "finished",
-    )
+    if number is None:
+        return (yield from redrive_job_rows.number_of(admin, request))
+    total = yield from redrive_job_rows.add_letters(admin, number, selection, max(0, min(most, JOB_MAX)))
+    consumers = [wanted.consumer] if wanted.consumer else (yield from redrive_job_rows.consumers_of(admin, number))
+    yield from redrive_job_rows.begin(admin, number, total, consumers)
     yield from audit(
         admin,
         actor,
         "dead redrive",
         f"redrive job {number}",
-        {"consumers": consumers, "total": chosen.count, "rate": rate, "stop_after_failures": stop_after_failures},
+        {"consumers": consumers, "total": total, "rate": rate, "stop_after_failures": stop_after_failures},
     )
     return number
-
-
-def _consumers(admin: AdminSteps, number: int) -> Steps[list[str]]:
-    found = yield admin.sql(
-        "select name from {s}.consumers where id in (select distinct (select consumer from {s}.dead_letters where id = letter) "
-        "from {s}.redrive_letters where job = :job) order by name",
-        job=number,
-    )
-    return [name for (name,) in found.rows]
 
 
 def job(admin: AdminSteps, number: int) -> Steps[dict[str, Any]]:
@@ -134,68 +94,45 @@ def job(admin: AdminSteps, number: int) -> Steps[dict[str, Any]]:
     Of its ``total``, ``left`` have not had their turn, ``skipped`` were redriven or discarded by others meanwhile, and
     ``redriven`` are ``waiting``, ``done`` or have ``failed_again``. It is ``unattended`` if no worker advances it.
     """
-    found = yield from _read(admin, "where id = :job", job=number)
-    if not found:
+    found = yield from redrive_job_rows.find(admin, number, unattended_s=_UNATTENDED_S)
+    if found is None:
         raise NotThere(f"there is no redrive job {number}; `bothends dead jobs` shows them")
-    return found[0]
+    return _with_sums(found)
 
 
 def jobs(admin: AdminSteps, limit: int = 20, prefixes: Sequence[str] = ()) -> Steps[list[dict[str, Any]]]:
     """Returns the newest jobs. With ``prefixes``, only those of consumers whose full name begins with one of them."""
-    found = yield from _read(admin, "order by id desc limit :limit", limit=_RECENT_MAX if prefixes else limit)
-    return [one for one in found if not prefixes or any(name.startswith(tuple(prefixes)) for name in one["consumers"])][:limit]
+    found = yield from redrive_job_rows.newest(admin, _RECENT_MAX if prefixes else limit, unattended_s=_UNATTENDED_S)
+    wanted = [one for one in found if not prefixes or any(name.startswith(tuple(prefixes)) for name in one.consumers)]
+    return [_with_sums(one) for one in wanted[:limit]]
 
 
-def _read(admin: AdminSteps, which: str, **params: Any) -> Steps[list[dict[str, Any]]]:
-    found = yield admin.sql(
-        f"select {', '.join(_FIELDS)}, {{at:at}}, {{at:changed_at}}, state = 'running' and next_at < {{ago:silent_s}} "
-        f"from {{s}}.redrive_jobs {which}",
-        **params,
-        silent_s=_UNATTENDED_S,
-    )
-    return [
-        row
-        | {
-            "consumers": json.loads(row["consumers"]),
-            "refusals": json.loads(row["refusals"]),
-            "left": _left(row),
-            "unattended": bool(row["unattended"]),
-            "redriven": row["waiting"] + row["done"] + row["failed_again"],
-        }
-        for row in named(found, f"{' '.join(_FIELDS)} at changed_at unattended")
-    ]
+def _with_sums(found: Job) -> dict[str, Any]:
+    row = found._asdict()
+    return row | {"left": _left(row), "redriven": found.waiting + found.done + found.failed_again}
 
 
 def _left(row: Mapping[str, Any]) -> int:
-    return int(row["total"] - sum(row[name] for name in _COUNTS))
+    return int(row["total"] - sum(row[name] for name in COUNTS))
 
 
 def cancel(admin: AdminSteps, number: int, actor: Actor) -> Steps[bool]:
     """Ends a job. What it has redriven still runs; the rest stays dead. Returns False if it had ended already."""
-    ended = yield admin.sql(
-        "update {s}.redrive_jobs set state = 'cancelled', changed_at = {now} where id = :job and state = 'running'", job=number
-    )
+    ended = yield from redrive_job_rows.cancel(admin, number)
     found = yield from job(admin, number)
-    if ended.count:
+    if ended:
         yield from audit(admin, actor, "dead cancel", f"redrive job {number}", {"left": found["left"]})
-    return bool(ended.count)
+    return ended
 
 
 def due(admin: AdminSteps) -> Steps[list[int]]:
     """Returns the unfinished jobs that no process is advancing."""
-    found = yield admin.sql("select id from {s}.redrive_jobs where next_at <= (select {now}) order by next_at limit 10")
-    return [number for (number,) in found.rows]
+    return redrive_job_rows.due(admin)
 
 
 def take_over(admin: AdminSteps, number: int) -> Steps[bool]:
     """Keeps other workers from taking over a job that is due. Returns False if one was quicker."""
-    taken = yield admin.sql(
-        "update {s}.redrive_jobs set next_at = {in:keep_s} where id in "
-        "(select id from {s}.redrive_jobs where id = :job and next_at <= {now} {skip})",
-        job=number,
-        keep_s=_TAKE_OVER_S,
-    )
-    return bool(taken.count)
+    return redrive_job_rows.take_over(admin, number, _TAKE_OVER_S)
 
 
 def follow(connection: Connection, admin: AdminSteps, number: int, *, patience_s: float) -> Iterator[dict[str, Any]]:
@@ -230,12 +167,9 @@ def advance(connection: Connection, admin: AdminSteps, number: int) -> dict[str,
 
 def _batch(admin: AdminSteps, number: int) -> Steps[None]:
     yield from admin.give_way(_LOCK_S, _FROZEN_S)
-    locked = yield admin.sql(
-        "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}", job=number
-    )
-    if not locked.rows:
+    if (locked := (yield from redrive_job_rows.lock(admin, number))) is None:
         return
-    decisions, paced, now_s = locked.rows[0]
+    decisions, paced, now_s = locked
     before = yield from job(admin, number)
     row = dict(before)
     runnable = yield from _count_results(admin, row)
@@ -251,21 +185,20 @@ def _batch(admin: AdminSteps, number: int) -> Steps[None]:
             earned = 1.0 if paced is None else max(0.0, min((now_s - paced) * rate, 1.0 + rate * 2 * _LOOK_S))
             count = min(count, int(earned))
             paced = now_s - (earned - count) / rate
-        yield from _send(admin, row, count, {one.name: one for one in map(decision, json.loads(decisions))})
+        yield from _send(admin, row, count, {one.name: one for one in map(decision, decisions)})
         if not _left(row) and not row["waiting"]:
             row["state"] = "finished"
     else:
-        yield admin.change("delete from {s}.redrive_letters where job = :job and sent = 0", job=number)
-    yield admin.change(
-        f"""update {{s}}.redrive_jobs set {", ".join(f"{name} = :{name}" for name in _COUNTS)}, state = :state, paced = :paced,
-                refusals = :refusals, next_at = case when :busy then {{in:keep_s}} end,
-                changed_at = case when :moved then {{now}} else changed_at end where id = :job""",
-        **{name: row[name] for name in ("state", *_COUNTS)},
-        refusals=json.dumps(row["refusals"]),
+        yield from redrive_job_rows.delete_unsent(admin, number)
+    yield from redrive_job_rows.save_progress(
+        admin,
+        number,
+        state=row["state"],
+        counts={name: row[name] for name in COUNTS},
+        refusals=row["refusals"],
         paced=paced,
-        job=number,
         busy=row["state"] == "running" or row["waiting"] > 0,
-        keep_s=_TAKE_OVER_S,
+        due_in_s=_TAKE_OVER_S,
         moved=row != before,
     )
 
@@ -273,50 +206,24 @@ def _batch(admin: AdminSteps, number: int) -> Steps[None]:
 def _count_results(admin: AdminSteps, row: dict[str, Any]) -> Steps[int]:
     """Counts in ``row`` the redriven messages that have ended. Returns how many of the others can run: those of a held key,
     and those before which a version is missing, may wait for a later dead letter of this very job, so they must not keep it
-    from its turn. A message whose key is not blocked has left that key to wait for a version."""
-    found = yield admin.sql(
-        """select i.letter, (
-               select case when d.redrives > i.redrives + 1 or d.state in ('open', 'discarded') then 'failed_again'
-                   when d.state = 'done' then 'done'
-                   when d.key is null or (select b.state from {s}.blocked_keys b where b.consumer = d.consumer
-                       and b.topic = d.topic and b.key = d.key and b.keyed = d.keyed) not in ('held', 'gap') then 'runnable'
-                   else 'held' end
-               from {s}.dead_letters d where d.id = i.letter)
-           from {s}.redrive_letters i where i.job = :job and i.sent = 1""",
-        job=row["id"],
-    )
-    ended = {letter: result or "skipped" for letter, result in found.rows if result not in ("held", "runnable")}
+    from its turn."""
+    fates = yield from redrive_job_rows.fates(admin, row["id"])
+    ended = {letter: fate or "skipped" for letter, fate in fates if fate not in ("held", "runnable")}
     for result in ended.values():
         row[result] += 1
         row["waiting"] -= 1
     if ended:
-        yield admin.change(
-            "delete from {s}.redrive_letters where job = :job and sent = 1 and letter {any:ended}",
-            job=row["id"],
-            ended=admin.values(ended),
-        )
-    return sum(result == "runnable" for _, result in found.rows)
+        yield from redrive_job_rows.delete_sent(admin, row["id"], ended)
+    return sum(fate == "runnable" for _, fate in fates)
 
 
 def _send(admin: AdminSteps, row: dict[str, Any], count: int, decisions: Mapping[str, Decision]) -> Steps[None]:
     """Redrives the next ``count`` dead letters, and counts them in ``row``."""
-    found = yield admin.sql(
-        "select position, letter, state, redrives from {s}.redrive_letters where job = :job and sent = 0 "
-        "order by position, letter limit :count",
-        job=row["id"],
-        count=count,
-    )
-    for position, letter, state, redrives in found.rows:
-        now = yield admin.sql("select state, redrives from {s}.dead_letters where id = :id {lock}", id=letter)
-        result = (yield from _redrive(admin, row, letter, decisions)) if now.rows == [(state, redrives)] else "skipped"
+    for chosen in (yield from redrive_job_rows.next_unsent(admin, row["id"], count)):
+        is_unchanged = (yield from dead_letter_rows.lock_progress(admin, chosen.letter)) == (chosen.state, chosen.redrives)
+        result = (yield from _redrive(admin, row, chosen.letter, decisions)) if is_unchanged else "skipped"
         row[result] += 1
-        change = "update {s}.redrive_letters set sent = 1" if result == "waiting" else "delete from {s}.redrive_letters"
-        yield admin.change(
-            f"{change} where job = :job and sent = 0 and position = :position and letter = :letter",
-            job=row["id"],
-            position=position,
-            letter=letter,
-        )
+        yield from redrive_job_rows.settle_unsent(admin, row["id"], chosen, sent=result == "waiting")
 
 
 def _redrive(admin: AdminSteps, row: dict[str, Any], letter: int, decisions: Mapping[str, Decision]) -> Steps[str]:

@@ -1,0 +1,215 @@
+"""Reads dead letters by cause, which is a consumer and a fingerprint, and stores the holds of causes.
+
+Triggers count the dead letters of each cause in ``dead_counts``: the open ones under the hour 0, and under each other hour
+those that died in it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.message_names import name_in, of_task
+from bothends.stores.operations.letter_selection import Selection, conditions
+from bothends.stores.operations.queries import listed
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "Cause",
+    "CountedCause",
+    "Example",
+    "OpenCause",
+    "Totals",
+    "end_hold",
+    "example_of",
+    "largest",
+    "names_in",
+    "of_consumer",
+    "save_hold",
+    "trends",
+    "unix_now",
+]
+
+_CAUSE = "consumer = :consumer and fingerprint = :fingerprint"
+
+
+class Cause(NamedTuple):
+    consumer: int
+    fingerprint: str
+
+
+class CountedCause(NamedTuple):
+    """A cause, with the full name and the owner of its consumer."""
+
+    cause: Cause
+    name: str
+    owner: str
+    letters: int
+    counted_at_s: float
+    """The database's clock, in Unix seconds."""
+
+
+class Example(NamedTuple):
+    """The oldest dead letter of a cause, the time of its newest, and its hold. Without a hold those three fields are None."""
+
+    id: int
+    reason: str
+    type: str
+    error: str
+    history: str
+    """The failed runs, as JSON."""
+    oldest: str
+    oldest_age_s: float
+    newest: str
+    newest_age_s: float
+    hold_note: str | None
+    hold_by: str | None
+    hold_until_s: float | None
+    attempts: int
+    name: str
+
+
+class OpenCause(NamedTuple):
+    """A cause of one consumer, described by its oldest open dead letter."""
+
+    name: str
+    type: str
+    fingerprint: str
+    letters: int
+    age_s: float
+    on_hold: bool
+    reason: str
+    error: str
+
+
+class Totals(NamedTuple):
+    """Sums up all causes of one consumer."""
+
+    letters: int = 0
+    letters_on_hold: int = 0
+    causes: int = 0
+    causes_on_hold: int = 0
+    oldest_age_s: float | None = None
+    """Of the dead letters that are not on hold."""
+
+
+def largest(admin: AdminSteps, wanted: Selection, limit: int) -> Steps[list[CountedCause]]:
+    """Returns the causes of these dead letters, the largest first. If ``wanted`` selects by more than consumer and fingerprint,
+    the dead letters themselves are counted, which takes longer."""
+    is_counted = wanted.of_any_cause() == Selection()
+    where, params = conditions(admin, wanted._replace(states=()) if is_counted else wanted)
+    table, count, where = (
+        ("dead_counts", "sum(d.letters)", f"d.hour = 0 and {where}") if is_counted else ("dead_letters", "count(*)", where)
+    )
+    found = yield admin.sql(
+        f"""select c.id, c.name, c.owner, d.fingerprint, {count}, {{unix}}
+            from {{s}}.{table} d join {{s}}.consumers c on c.id = d.consumer where {where}
+            group by c.id, c.name, c.owner, d.fingerprint having {count} > 0 order by 5 desc, 4, 2 limit :limit""",
+        **params,
+        limit=limit,
+    )
+    return [
+        CountedCause(Cause(consumer, fingerprint), name, owner, int(letters), now_s)
+        for consumer, name, owner, fingerprint, letters, now_s in found.rows
+    ]
+
+
+def _letters_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> tuple[str, dict[str, Any]]:
+    where, params = conditions(admin, wanted.of_any_cause())
+    return f"from {{s}}.dead_letters d where {_CAUSE} and {where}", params | cause._asdict()
+
+
+def example_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[Example | None]:
+    """Returns the example among those dead letters of a cause that are ``wanted``. None if there are none."""
+    rows, params = _letters_of(admin, cause, wanted)
+    found = yield admin.sql(
+        f"""select a.id, a.reason, a.type, a.error, a.history, {{at:a.at}}, {{age:a.at}}, {{at:z.at}}, {{age:z.at}},
+                h.note, h.by, h.until, a.attempts, {of_task("headers", "a")}
+            from (select id, reason, type, error, history, at, attempts, headers {rows} order by at limit 1) a,
+                 (select at {rows} order by at desc limit 1) z
+            left join {{s}}.dead_holds h on {_CAUSE} and h.until > {{unix}}""",
+        **params,
+    )
+    if not found.rows:
+        return None
+    example = Example(*found.rows[0])
+    return example._replace(name=name_in(example.type, found.rows[0][-1]))
+
+
+def names_in(admin: AdminSteps, cause: Cause, wanted: Selection, limit: int) -> Steps[list[str]]:
+    """Returns the name of each of at most ``limit`` dead letters of a cause that are ``wanted``."""
+    rows, params = _letters_of(admin, cause, wanted)
+    some = yield admin.sql(f"select type, {of_task('headers')} {rows} limit {limit:d}", **params)
+    return [name_in(*row) for row in some.rows]
+
+
+def trends(admin: AdminSteps, causes: Sequence[Cause], hours: range) -> Steps[dict[Cause, list[int]]]:
+    """Returns for each cause how many died in each of these hours since 1970. One query for each would slow the dashboard
+    down."""
+    params = {"hours": admin.values(hours), "consumers": admin.values([cause.consumer for cause in causes])}
+    fingerprints = listed(params, "fingerprint", [cause.fingerprint for cause in causes])
+    found = yield admin.sql(
+        "select consumer, fingerprint, hour, letters from {s}.dead_counts where hour {any:hours} and consumer {any:consumers} "
+        f"and fingerprint in ({fingerprints})",
+        **params,
+    )
+    by_cause: dict[Cause, list[int]] = defaultdict(lambda: [0] * len(hours))
+    for consumer, fingerprint, hour, letters in found.rows:
+        by_cause[Cause(consumer, fingerprint)][hour - hours[0]] += letters
+    return by_cause
+
+
+def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[Totals, list[OpenCause]]]:
+    """Returns the totals of a consumer's open dead letters, and its ``limit`` newest causes."""
+    found = yield admin.sql(
+        f"select {of_task('headers', 'd')}, d.type, "
+        """n.fingerprint, letters, {age:d.at}, quiet, d.reason, d.error, sum(letters) over (),
+               sum(letters * quiet) over (), count(*) over (), sum(quiet) over (),
+               max(case when quiet = 0 then {age:d.at} end) over ()
+           from (select k.fingerprint, sum(k.letters) as letters,
+                   (select o.id from {s}.dead_letters o where o.consumer = :consumer and o.fingerprint = k.fingerprint
+                    and o.state = 'open' order by o.at limit 1) as oldest,
+                   (select count(*) from {s}.dead_holds h where h.consumer = :consumer and h.fingerprint = k.fingerprint
+                    and h.until > {unix}) as quiet
+                 from {s}.dead_counts k where k.hour = 0 and k.consumer = :consumer
+                 group by k.fingerprint having sum(k.letters) > 0) n
+           join {s}.dead_letters d on d.id = n.oldest order by d.at desc limit :limit""",
+        consumer=consumer,
+        limit=limit,
+    )
+    if not found.rows:
+        return Totals(), []
+    dead, on_hold, kinds, kinds_on_hold, oldest_age_s = found.rows[0][8:]
+    return Totals(int(dead), int(on_hold), kinds, int(kinds_on_hold), oldest_age_s), [
+        OpenCause(name_in(type_, headers), type_, fingerprint, int(letters), age_s, bool(quiet), reason, error)
+        for headers, type_, fingerprint, letters, age_s, quiet, reason, error, *_ in found.rows
+    ]
+
+
+def unix_now(admin: AdminSteps) -> Steps[float]:
+    """Returns the database's clock, by which holds end, in Unix seconds."""
+    now_s: float = (yield admin.sql("select {unix}")).rows[0][0]
+    return now_s
+
+
+def save_hold(admin: AdminSteps, cause: Cause, *, note: str, by: str, until_s: float) -> Steps[bool]:
+    """Inside. Puts a cause on hold. Returns False if it has a hold with this note and this end already."""
+    changed = yield admin.sql(
+        """insert into {s}.dead_holds as h (consumer, fingerprint, note, by, until)
+           values (:consumer, :fingerprint, :note, :by, :until)
+           on conflict (consumer, fingerprint) do update set note = excluded.note, by = excluded.by, until = excluded.until
+           where h.note <> excluded.note or h.until <> excluded.until""",
+        **cause._asdict(),
+        note=note,
+        by=by,
+        until=until_s,
+    )
+    return bool(changed.count)
+
+
+def end_hold(admin: AdminSteps, cause: Cause) -> Steps[bool]:
+    """Inside. Ends the hold of a cause. Returns False if it had none."""
+    ended = yield admin.sql(f"delete from {{s}}.dead_holds where {_CAUSE} and until > {{unix}}", **cause._asdict())
+    return bool(ended.count)

@@ -1,0 +1,82 @@
+"""Lists the table ``consumers``, changes it for operators, and counts what belongs to a consumer."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from bothends.stores.consumers import CONSUMERS_MAX
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.meta import DATABASE_ID
+from bothends.stores.operations.queries import counted
+from bothends.stores.steps import Steps
+
+__all__ = ["ListedConsumer", "belongings", "change_identity", "every", "mark_forgotten", "set_paused"]
+
+
+class ListedConsumer(NamedTuple):
+    """One consumer in a list."""
+
+    consumer: str
+    group: str
+    service: str
+    owner: str
+    topics: str
+    """A JSON array."""
+    start: str
+    started_at: str
+    paused: bool
+    processed: int
+
+
+def every(admin: AdminSteps) -> Steps[list[ListedConsumer]]:
+    """Returns the consumers that have run on this database, by name."""
+    found = yield admin.sql(
+        "select name, group_name, service, owner, topics, start_at, {at:started_at}, paused, processed from {s}.consumers "
+        f"order by name limit {CONSUMERS_MAX}"
+    )
+    return [one._replace(paused=bool(one.paused)) for one in map(ListedConsumer._make, found.rows)]
+
+
+def set_paused(admin: AdminSteps, consumer: int, paused: bool) -> Steps[bool]:
+    """Inside. Pauses or resumes a consumer. Returns False if it was in that state already."""
+    done = yield admin.sql(
+        "update {s}.consumers set paused = :paused where id = :id and paused <> :paused", id=consumer, paused=paused
+    )
+    return done.count == 1
+
+
+def change_identity(admin: AdminSteps, identity: str) -> Steps[None]:
+    """Inside. Gives the database another identity, so that all its consumers have last run in another database."""
+    yield admin.sql(
+        f"insert into {{s}}.meta (name, value) values ('{DATABASE_ID}', :id) "
+        "on conflict (name) do update set value = excluded.value",
+        id=identity,
+    )
+    # A consumer that was carried over, and has not run since, names no database yet.
+    yield admin.sql("update {s}.consumers set database = 'original' where database = '' and topics <> '[]'")
+
+
+def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
+    """Counts a consumer's rows by kind, up to ``COUNT_MAX``: ``inbox``, ``effects``, ``parked``, and ``dead`` for open dead
+    letters. ``missing`` is there only if events are missing."""
+    counts = {}
+    for kind, rows in (
+        ("inbox", "inbox where"),
+        ("effects", "effects where"),
+        ("parked", "parked where"),
+        ("dead", "dead_letters where state = 'open' and"),
+    ):
+        counts[kind] = yield from counted(admin, f"{{s}}.{rows} consumer = :consumer", consumer=consumer)
+    lost = yield admin.sql(
+        "select cast(sum(count) as bigint) from {s}.manifests where consumer = :consumer and missing = true", consumer=consumer
+    )
+    return counts | ({"missing": lost.rows[0][0]} if lost.rows[0][0] else {})
+
+
+def mark_forgotten(admin: AdminSteps, consumer: int) -> Steps[None]:
+    """Inside. Takes a consumer's names and its service away. The purge then deletes its rows."""
+    yield admin.sql(
+        "update {s}.consumers set service = '', name = :mark, group_name = :mark, former = '[]' where id = :id",
+        id=consumer,
+        mark=f"forgotten:{consumer}",
+    )

@@ -1,0 +1,364 @@
+"""Reads and changes the table ``dead_letters``, for operators and repairs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Literal, NamedTuple
+
+from bothends.core.display import shown
+from bothends.message import Headers, Record
+from bothends.stores.common.parked_messages import KEY
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.message_names import name_in, of_task
+from bothends.stores.operations.effect_rows import OF_MESSAGE
+from bothends.stores.operations.inbox_rows import INBOX, InboxKey
+from bothends.stores.operations.key_rows import Queue, record_from
+from bothends.stores.operations.letter_selection import Moment, Selection, conditions
+from bothends.stores.operations.queries import listed
+from bothends.stores.rows import unpack_headers
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "Body",
+    "Contents",
+    "DeadLetter",
+    "Envelope",
+    "Namesake",
+    "add_skipped",
+    "body_of",
+    "close",
+    "consumers_of",
+    "contents_of",
+    "envelope_of",
+    "find",
+    "headers_unless_started",
+    "holding",
+    "inbox_matches",
+    "is_old_copy",
+    "lock",
+    "lock_progress",
+    "mark_discarded",
+    "mark_redriven",
+    "mark_skipped",
+    "namesake_of",
+    "page",
+    "record_of",
+    "reopen_skipped",
+    "replace_body",
+    "this_moment",
+]
+
+_MAY_HOLD = f"{KEY} and state = 'open' and reason not in ('conflict', 'skipped')"
+_OLD_COPY = ("late", "maybe_handled")
+_IDS_AT_ONCE = 500
+_COLUMNS = """d.id, c.name, d.owner, d.state, d.reason, d.fingerprint, d.error, d.source, d.message_id, d.type, d.topic,
+    d.record_log, d.record_partition, d.record_offset, d.keyed, d.key, d.record_key, d.position, d.attempts, d.crashes,
+    d.redrives, {at:d.at}, {age:d.at}, d.consumer, """ + of_task("headers", "d")
+_HASH = "(select hash from {s}.dead_letters where id = :letter)"
+_NAMESAKES = f"""select 'copy', d.id from {{s}}.dead_letters d where {OF_MESSAGE} and state in ('redriven', 'done')
+        and redrives > 0 and hash = {_HASH} and hash <> (select hash from {{s}}.inbox where {INBOX} and state in ('d', 'x'))
+    union all select 'dead', d.id from {{s}}.dead_letters d where {OF_MESSAGE} and state = 'open' and reason <> 'conflict'
+        and hash <> {_HASH} and hash = (select hash from {{s}}.inbox where {INBOX} and state = 'd')
+    union all select 'processed', null from {{s}}.inbox where {INBOX} and state = 'p' and hash <> {_HASH}
+        and length(hash) > 0 and length({_HASH}) > 0
+    union all select 'waiting', null from {{s}}.parked where {INBOX}
+        and body <> (select body from {{s}}.dead_letters where id = :letter)
+        and exists (select 1 from {{s}}.inbox where {INBOX} and state = 'k')
+    order by 1 limit 1"""
+
+
+def is_old_copy(reason: str, attempts: int) -> bool:
+    """Returns whether a dead letter is a copy that was not allowed to run. A handler that has run may give the same reason."""
+    return reason in _OLD_COPY and not attempts
+
+
+class DeadLetter(NamedTuple):
+    """One dead letter without its body and headers."""
+
+    id: int
+    consumer: str
+    owner: str
+    state: str
+    reason: str
+    fingerprint: str
+    error: str
+    source: str
+    message_id: str
+    type: str
+    topic: str
+    log: str
+    partition: int
+    offset: int
+    keyed: bool
+    key: bytes | None
+    record_key: bytes | None
+    position: int
+    attempts: int
+    crashes: int
+    redrives: int
+    at: str
+    age_s: float
+    consumer_id: int
+    name: str
+
+    @property
+    def queue(self) -> Queue:
+        return Queue(self.consumer_id, self.topic, self.keyed, self.key)
+
+    @property
+    def inbox(self) -> InboxKey:
+        return InboxKey(self.consumer_id, self.message_id, self.source)
+
+    @property
+    def old_copy(self) -> bool:
+        return is_old_copy(self.reason, self.attempts)
+
+    @property
+    def cursor(self) -> str:
+        """The ``after`` of the page that follows this dead letter."""
+        return f"{self.position}_{self.id}"
+
+    def as_json(self) -> dict[str, Any]:
+        hidden = ("log", "keyed", "record_key", "position", "consumer_id")
+        shown_ = {name: value for name, value in self._asdict().items() if name not in hidden}
+        shown_ |= {"old_copy": self.old_copy}
+        return shown_ | {"topic_id": self.log, "key": shown(self.record_key), "age_s": round(self.age_s, 1)}
+
+
+def _letter(row: tuple[Any, ...]) -> DeadLetter:
+    found = DeadLetter(*row)
+    key, record_key = (None if key is None else bytes(key) for key in (found.key, found.record_key))
+    return found._replace(keyed=bool(found.keyed), key=key, record_key=record_key, name=name_in(found.type, row[-1]))
+
+
+class Body(NamedTuple):
+    """The body that a dead letter has now, and the hash of the one with which it came."""
+
+    value: bytes | None
+    hash: bytes | None
+
+
+class Contents(NamedTuple):
+    """What a ``DeadLetter`` leaves out."""
+
+    body: bytes | None
+    headers: Headers
+    history: str
+    """The failed runs, as JSON."""
+    hash: bytes | None
+    edited_hash: bytes | None
+    changed_at: str
+
+
+class Envelope(NamedTuple):
+    """What a reply to a dead letter's message is made from."""
+
+    message_id: str
+    type: str
+    headers: Headers
+    changed_at: str
+
+
+class Namesake(NamedTuple):
+    """A message with the id and source of a dead letter, where the inbox row belongs to another content."""
+
+    kind: Literal["copy", "dead", "processed", "waiting"]
+    letter_id: int | None
+    """Its dead letter, for the first two kinds."""
+
+
+def this_moment(admin: AdminSteps) -> Steps[Moment]:
+    """Returns the present moment, for ``Selection.seen``."""
+    found = yield admin.sql("select (select max(id) from {s}.dead_letters), {at:moment} from (select {now} as moment) clock")
+    last_id, at = found.rows[0]
+    return Moment(last_id or 0, at)
+
+
+def page(admin: AdminSteps, wanted: Selection, *, limit: int, after: tuple[int, int] | None) -> Steps[list[DeadLetter]]:
+    """Returns dead letters in the order in which their messages first failed. ``after`` is the position and the id of the last
+    one on the page before."""
+    where, params = conditions(admin, wanted)
+    if after is not None:
+        where += " and (d.position, d.id) > (:position, :id)"
+        params["position"], params["id"] = after
+    found = yield admin.sql(
+        f"select {_COLUMNS} from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer "
+        f"where {where} order by d.position, d.id limit :limit",
+        **params,
+        limit=limit,
+    )
+    return [_letter(row) for row in found.rows]
+
+
+def find(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter | None]:
+    """Returns the dead letter with this id, or None."""
+    row = yield admin.sql(
+        f"select {_COLUMNS} from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer where d.id = :id",
+        id=letter_id,
+    )
+    return _letter(row.rows[0]) if row.rows else None
+
+
+def lock(admin: AdminSteps, letter_id: int) -> Steps[None]:
+    """Inside. Locks a dead letter's row until the transaction ends."""
+    yield admin.sql("select id from {s}.dead_letters where id = :id {lock}", id=letter_id)
+
+
+def lock_progress(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, int] | None]:
+    """Inside. Locks a dead letter, and returns its state and its number of redrives. None if it is gone."""
+    found = yield admin.sql("select state, redrives from {s}.dead_letters where id = :id {lock}", id=letter_id)
+    return next(((state, redrives) for state, redrives in found.rows), None)
+
+
+def consumers_of(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]:
+    """Returns the full name of each dead letter's consumer. Ids that are no dead letters are left out."""
+    found: dict[int, str] = {}
+    for start in range(0, len(ids), _IDS_AT_ONCE):
+        params: dict[str, Any] = {}
+        rows = yield admin.sql(
+            f"select d.id, c.name from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer "
+            f"where d.id in ({listed(params, 'id', ids[start : start + _IDS_AT_ONCE])})",
+            **params,
+        )
+        found.update(rows.rows)
+    return found
+
+
+def body_of(admin: AdminSteps, letter_id: int) -> Steps[Body]:
+    """Returns the body of a dead letter, which must exist."""
+    found = yield admin.sql("select body, hash from {s}.dead_letters where id = :id", id=letter_id)
+    return Body(*found.rows[0])
+
+
+def contents_of(admin: AdminSteps, letter_id: int) -> Steps[Contents]:
+    """Returns the contents of a dead letter, which must exist."""
+    found = yield admin.sql(
+        "select body, headers, history, hash, edited_hash, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
+    )
+    body, headers, history, hash_, edited_hash, changed_at = found.rows[0]
+    return Contents(body, unpack_headers(bytes(headers)), history, hash_, edited_hash, changed_at)
+
+
+def envelope_of(admin: AdminSteps, letter_id: int) -> Steps[Envelope]:
+    """Returns the envelope of a dead letter, which must exist."""
+    found = yield admin.sql(
+        "select message_id, type, headers, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
+    )
+    [(message_id, type_, headers, changed_at)] = found.rows
+    return Envelope(message_id, type_, unpack_headers(bytes(headers)), changed_at)
+
+
+def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record] | None]:
+    """Returns the consumer's name, and the record with the body that the dead letter has now. None if there is no such id."""
+    found = yield admin.sql(
+        "select c.name, d.topic, d.record_log, d.record_partition, d.record_offset, d.record_key, d.body, d.headers, "
+        "d.timestamp_ms from {s}.dead_letters d join {s}.consumers c on c.id = d.consumer where d.id = :id",
+        id=letter_id,
+    )
+    if not found.rows:
+        return None
+    consumer, *columns = found.rows[0]
+    return consumer, record_from(*columns)
+
+
+def headers_unless_started(admin: AdminSteps, letter_id: int) -> Steps[tuple[Headers, str] | None]:
+    """Returns a dead letter's headers, and the present time. None if it is gone, or if a handler with ``effects=True`` has
+    started with its message."""
+    found = yield admin.sql(
+        """select headers, {at:moment} from {s}.dead_letters d, (select {now} as moment) clock
+           where d.id = :id and not exists (select 1 from {s}.effects e where e.consumer = d.consumer
+               and e.message_id = d.message_id and e.source = d.source and not (e.name = '(deadline)' and e.key = 'missed'))""",
+        id=letter_id,
+    )
+    return next(((unpack_headers(bytes(headers)), now) for headers, now in found.rows), None)
+
+
+def inbox_matches(admin: AdminSteps, ids: Iterable[int]) -> Steps[dict[int, Literal["known", "other"]]]:
+    """Returns by id what the inbox says of these dead letters. ``known``: their message is processed or parked. ``other``: the
+    row belongs to another content. Those of which it says neither are left out."""
+    found = yield admin.sql(
+        """select id, (select case when i.state in ('p', 'k') then 'known' when i.hash <> d.hash then 'other' end
+               from {s}.inbox i where i.consumer = d.consumer and i.id = d.message_id and i.source = d.source)
+           from {s}.dead_letters d where id {any:ids}""",
+        ids=admin.values(ids),
+    )
+    return {id_: match for id_, match in found.rows if match}
+
+
+def namesake_of(admin: AdminSteps, letter: DeadLetter) -> Steps[Namesake | None]:
+    """Returns what stands against a redrive if the dead letter's inbox row belongs to another content, and so tells nothing of
+    its runs. None if nothing does."""
+    found = yield admin.sql(_NAMESAKES, **letter.inbox._asdict(), letter=letter.id)
+    return Namesake(*found.rows[0]) if found.rows else None
+
+
+def holding(admin: AdminSteps, queue: Queue) -> Steps[list[int]]:
+    """Returns the dead letter that holds a held key. No later message of the key has run since, so it is the last one. But an
+    unknown outcome comes first: it holds even with ``then="pass"``, where later dead letters do not. An old copy may arrive
+    at a held key, and holds none: it comes last."""
+    rows = yield admin.sql(
+        f"select id from {{s}}.dead_letters where {_MAY_HOLD} order by reason = 'outcome_unknown' desc, "
+        f"reason in {_OLD_COPY} and attempts = 0, position desc limit 1",
+        **queue._asdict(),
+    )
+    return [int(row[0]) for row in rows.rows]
+
+
+def replace_body(admin: AdminSteps, letter_id: int, body: bytes | None, edited_hash: bytes) -> Steps[None]:
+    """Inside. Gives a dead letter another body. The hash of the original one stays."""
+    yield admin.sql(
+        "update {s}.dead_letters set body = :body, edited_hash = :hash, changed_at = {now} where id = :id",
+        body=body,
+        hash=edited_hash,
+        id=letter_id,
+    )
+
+
+def mark_redriven(admin: AdminSteps, letter_id: int) -> Steps[None]:
+    """Inside. Records that a dead letter's message is parked again, and counts the redrive."""
+    yield admin.sql(
+        "update {s}.dead_letters set state = 'redriven', redrives = redrives + 1, changed_at = {now} where id = :id",
+        id=letter_id,
+    )
+
+
+def mark_discarded(admin: AdminSteps, letter_id: int) -> Steps[None]:
+    """Inside. Closes a dead letter that an operator has given up."""
+    yield admin.sql("update {s}.dead_letters set state = 'discarded', changed_at = {now} where id = :id", id=letter_id)
+
+
+def close(admin: AdminSteps, letter_id: int, state: Literal["done", "discarded"]) -> Steps[None]:
+    """Inside. Closes a dead letter whose message needs no redrive."""
+    yield admin.sql("update {s}.dead_letters set state = :state, changed_at = {now} where id = :id", state=state, id=letter_id)
+
+
+def mark_skipped(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
+    """Inside. Gives dead letters the reason ``skipped``, with which they hold no key."""
+    params: dict[str, Any] = {}
+    yield admin.sql(
+        f"update {{s}}.dead_letters set reason = 'skipped', changed_at = {{now}} where id in ({listed(params, 'id', ids)})",
+        **params,
+    )
+
+
+def reopen_skipped(admin: AdminSteps, letter_id: int) -> Steps[None]:
+    """Inside. Opens a redriven dead letter again, with the reason ``skipped``."""
+    yield admin.sql(
+        "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id", id=letter_id
+    )
+
+
+def add_skipped(admin: AdminSteps, queue: Queue, position: int) -> Steps[int]:
+    """Inside. Copies a parked message to a new dead letter with the reason ``skipped``, and returns its id."""
+    made = yield admin.sql(
+        f"""insert into {{s}}.dead_letters (consumer, owner, reason, fingerprint, error, source, message_id, type,
+                   hash, topic, record_log, record_partition, record_offset, timestamp_ms, keyed, key, record_key, position,
+                   body, headers, attempts, crashes, redrives, history)
+                select consumer, coalesce((select owner from {{s}}.consumers c where c.id = :consumer), ''), 'skipped',
+                   'skipped', error, source, id, type, hash, topic, record_log, record_partition, record_offset,
+                   timestamp_ms, keyed, key, record_key, position, body, headers, attempts, crashes, redrives, history
+                from {{s}}.parked where {KEY} and position = :position returning id""",
+        **queue._asdict(),
+        position=position,
+    )
+    return int(made.rows[0][0])

@@ -1,0 +1,62 @@
+"""Reads the outside calls of one message, and records what an operator has found out about them."""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple
+
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.inbox_rows import InboxKey
+from bothends.stores.operations.queries import named
+from bothends.stores.steps import Steps
+
+__all__ = ["OF_MESSAGE", "EffectState", "decide", "details", "states"]
+
+OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
+"""Selects the outside calls, or the dead letters, of one message. Its parameters are the fields of an ``InboxKey``."""
+
+
+class EffectState(NamedTuple):
+    """The state of one outside call."""
+
+    name: str
+    state: str
+    decided_by: str | None
+    """The verdict of an operator."""
+
+
+def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[EffectState]]:
+    """Returns the states of a message's outside calls. ``lock`` locks their rows until the transaction ends."""
+    found = yield admin.sql(
+        f"select name, state, decided_by from {{s}}.effects where {OF_MESSAGE} {'{lock}' if lock else ''}", **message._asdict()
+    )
+    return [EffectState(*row) for row in found.rows]
+
+
+def details(admin: AdminSteps, message: InboxKey) -> Steps[list[dict[str, Any]]]:
+    """Returns at most 100 outside calls of a message, by name."""
+    found = yield admin.sql(
+        f"select name, state, key, error, runs, decided_by from {{s}}.effects where {OF_MESSAGE} order by name limit 100",
+        **message._asdict(),
+    )
+    return named(found, "name state key error runs decided_by")
+
+
+def decide(
+    admin: AdminSteps,
+    message: InboxKey,
+    name: str,
+    *,
+    state: Literal["completed", "not_sent"],
+    verdict: str,
+    result: bytes | None,
+) -> Steps[None]:
+    """Inside. Stores an operator's verdict on one outside call, and its ``result`` if it is completed."""
+    yield admin.sql(
+        f"update {{s}}.effects set state = :state, decided_by = :verdict, changed_at = {{now}}, result = case "
+        f"when :state = 'completed' then cast(:result as {admin.blob}) else result end where {OF_MESSAGE} and name = :name",
+        **message._asdict(),
+        name=name,
+        state=state,
+        verdict=verdict,
+        result=result,
+    )

@@ -1,0 +1,55 @@
+"""Reads and changes the inbox row of one message, for repairs."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.steps import Steps
+
+__all__ = ["INBOX", "InboxKey", "is_processed", "mark_dead", "mark_discarded", "mark_parked", "result_of"]
+
+INBOX = "consumer = :consumer and id = :id and source = :source"
+"""Selects the inbox row of one message. Its parameters are the fields of an ``InboxKey``."""
+
+
+class InboxKey(NamedTuple):
+    """One message of one consumer."""
+
+    consumer: int
+    id: str
+    source: str
+
+
+def is_processed(admin: AdminSteps, message: InboxKey) -> Steps[bool | None]:
+    """Returns whether the message was processed. None if it has no row."""
+    found = yield admin.sql(f"select state from {{s}}.inbox where {INBOX}", **message._asdict())
+    return bool(found.rows[0][0] == "p") if found.rows else None
+
+
+def result_of(admin: AdminSteps, message: InboxKey) -> Steps[bytes | None]:
+    """Returns the stored result, which is empty if the handler has left none. None if the message has no row."""
+    found = yield admin.sql(f"select result from {{s}}.inbox where {INBOX}", **message._asdict())
+    return bytes(found.rows[0][0] or b"") if found.rows else None
+
+
+def mark_parked(admin: AdminSteps, message: InboxKey) -> Steps[bool]:
+    """Inside. Marks a dead or discarded message as parked. Returns False if it is neither."""
+    changed = yield admin.sql(
+        f"update {{s}}.inbox set state = 'k', changed_at = {{now}} where {INBOX} and state in ('d', 'x')", **message._asdict()
+    )
+    return bool(changed.count)
+
+
+def mark_dead(admin: AdminSteps, message: InboxKey) -> Steps[None]:
+    """Inside. Marks the message as dead, if it is parked."""
+    yield admin.sql(
+        f"update {{s}}.inbox set state = 'd', changed_at = {{now}} where {INBOX} and state = 'k'", **message._asdict()
+    )
+
+
+def mark_discarded(admin: AdminSteps, message: InboxKey) -> Steps[None]:
+    """Inside. Marks the message as discarded, if it is dead."""
+    yield admin.sql(
+        f"update {{s}}.inbox set state = 'x', changed_at = {{now}} where {INBOX} and state = 'd'", **message._asdict()
+    )

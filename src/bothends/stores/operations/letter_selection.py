@@ -1,0 +1,75 @@
+"""Describes a selection of dead letters, and writes it as conditions for the other files of this folder."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.message_names import is_named
+from bothends.stores.operations.queries import listed
+
+__all__ = ["Moment", "Selection", "conditions"]
+
+_STATES = ("open", "redriven", "done", "discarded")
+_FINGERPRINT_DIGITS = 16
+
+
+class Moment(NamedTuple):
+    """A moment in the life of the dead letters: their highest id then, and the time as RFC 3339 text."""
+
+    last_id: int
+    at: str
+
+
+class Selection(NamedTuple):
+    """The dead letters that match every given condition. It is a ``Filter`` of ``repairs/dead_letters.py``, which explains the
+    fields, with its consumer looked up and its mark parsed."""
+
+    ids: Sequence[int] = ()
+    consumer: int | None = None
+    fingerprint: str | None = None
+    reason: str | None = None
+    older_than_s: float | None = None
+    states: Sequence[str] = ("open",)
+    prefixes: Sequence[str] = ()
+    seen: Moment | None = None
+    name: str | None = None
+
+    def of_any_cause(self) -> Selection:
+        """Returns the selection without its conditions on consumers and fingerprints."""
+        return self._replace(consumer=None, fingerprint=None, prefixes=())
+
+
+def conditions(admin: AdminSteps, wanted: Selection) -> tuple[str, dict[str, Any]]:
+    """Returns the conditions of a query on ``dead_letters d`` and ``consumers c``, with their parameters."""
+    params: dict[str, Any] = {"fingerprint": wanted.fingerprint, "reason": wanted.reason, "older": wanted.older_than_s}
+    if wanted.consumer is not None:
+        params["consumer"] = wanted.consumer
+    if wanted.seen is not None:
+        params["seen_id"], params["seen_at"] = wanted.seen
+    params["ids"] = admin.values(wanted.ids)
+    has_name, of_name = is_named(admin, wanted.name or "", "headers", "d")
+    params |= of_name
+    prefixes = zip(wanted.prefixes, listed(params, "prefix", wanted.prefixes).split(", "), strict=False)
+    names = [_begins("c.name", name) if prefix.endswith(".") else f"c.name = {name}" for prefix, name in prefixes]
+    # States are no parameters, and a whole fingerprint is compared as it is: only then are the indexes used.
+    states = " or ".join(f"d.state = '{state}'" for state in _STATES if state in wanted.states) or "false"
+    whole = len(wanted.fingerprint or "") == _FINGERPRINT_DIGITS
+    every = (
+        (f"({states})", wanted.states),
+        ("d.id {any:ids}", wanted.ids),
+        ("d.consumer = :consumer", wanted.consumer is not None),
+        ("d.reason = :reason", wanted.reason),
+        (has_name, wanted.name is not None),
+        ("d.at < {ago:older}", wanted.older_than_s),
+        ("d.fingerprint = :fingerprint" if whole else _begins("d.fingerprint", ":fingerprint"), wanted.fingerprint),
+        (f"({' or '.join(names)})", wanted.prefixes),
+        # A time in the future is from before the clock was set back.
+        ("d.id + 0 <= :seen_id and ({at:d.changed_at} <= :seen_at or d.changed_at > {now})", wanted.seen is not None),
+    )
+    return " and ".join(text for text, given in every if given) or "true", params
+
+
+def _begins(column: str, parameter: str) -> str:
+    return f"substr({column}, 1, length(cast({parameter} as text))) = {parameter}"

@@ -1,0 +1,273 @@
+"""Has the statements of the purge. Which rows have outlived their retention is decided in ``repairs/purge.py``.
+
+Each ``delete_`` function is one statement, which deletes up to ``limit`` rows and returns their number. ``keep_s`` is the age
+in seconds from which rows go. A ``service`` or ``source`` of None means any.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, NamedTuple
+
+from bothends.stores import meta
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "CONSUMER_TABLES",
+    "InboxAges",
+    "delete_audit_rows",
+    "delete_dead_letters",
+    "delete_dropped",
+    "delete_effects",
+    "delete_expired_inbox_rows",
+    "delete_given_ids",
+    "delete_holds",
+    "delete_inbox_rows",
+    "delete_kept_pages",
+    "delete_probes",
+    "delete_redrive_jobs",
+    "delete_requests",
+    "delete_rows_of",
+    "delete_task_results",
+    "delete_trends",
+    "inbox_ages",
+    "last_activity_s",
+    "last_deletions",
+    "note_purged",
+    "oldest_processed_s",
+]
+
+_KEYS = {
+    "inbox": "consumer, id, source",
+    "blocked_keys": "consumer, topic, key, keyed",
+    "sequences": "consumer, topic, key",
+    "parked": "consumer, topic, key, keyed, position",
+    "dead_letters": "id",
+    "runs": "id",
+    "effects": "consumer, message_id, source, name",
+    "consumer_hours": "consumer, hour",
+    "dead_counts": "id",
+    "dead_holds": "consumer, fingerprint",
+    "sources": "id",
+    "manifests": "id",
+    "dropped": "consumer, id, source",
+    "resent_keys": "consumer, resend, topic, key",
+}
+"""The tables with rows of consumers, each with its primary key."""
+CONSUMER_TABLES = tuple(_KEYS)
+
+
+def _limited(table: str, key: str, rows: str) -> str:
+    """Returns a statement that deletes up to ``:limit`` of ``rows``, and waits for no lock. Without MATERIALIZED, PostgreSQL
+    may choose again for each row, and exceed the limit. Without the 0, SQLite may search only by those columns of the key that
+    have the type of the first, and so read all rows of a consumer."""
+    return (
+        f"delete from {{s}}.{table} where (0, {key}) in (with chosen as materialized ("
+        f"select {key} from {{s}}.{table} e where {rows} limit :limit {{skipof:e}}) select 0, {key} from chosen)"
+    )
+
+
+_INBOX = _limited(
+    "inbox",
+    "consumer, id, source",
+    """
+    consumer = :consumer and state = 'p' and changed_at < {ago:cutoff_s} and expires is null order by changed_at""",
+)
+_EXPIRED = _limited("inbox", "consumer, id, source", "expires < {unix} order by expires")
+# Without statistics PostgreSQL expects so few rows to pass an equality that it reads the whole table. COALESCE hides it.
+_OF_SOURCE = "coalesce(e.source = cast(:source as text), true)"
+_OF_SERVICE = "(cast(:service as text) is null or e.consumer + 0 in (select id from {s}.consumers where service = :service))"
+_GIVEN_IDS = _limited("given_ids", "id, source", _OF_SOURCE + " and given_at < {ago:keep_s} order by given_at")
+_LETTERS = _limited(
+    "dead_letters",
+    "id",
+    _OF_SERVICE
+    + """
+    and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""",
+)
+# The record of an outside call must outlive its message's inbox row: otherwise a later copy would make the call again.
+# Not NOT EXISTS: PostgreSQL might read the whole inbox for each batch.
+_EFFECTS = _limited(
+    "effects",
+    "consumer, message_id, source, name",
+    _OF_SERVICE
+    + """
+    and e.changed_at < {ago:keep_s} and coalesce(e.state in ('completed', 'refused', 'not_sent'), false)
+    and coalesce(
+        (select false from {s}.inbox i where i.consumer = e.consumer and i.id = e.message_id and i.source = e.source),
+        (select false from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
+         and d.state in ('open', 'redriven') limit 1), true)
+    order by e.changed_at""",
+)
+_REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
+_RESULTS = _limited("tasks", "id, source", "check_at < {unix} and coalesce(state = 'ended', false) order by check_at")
+_JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:keep_s}")
+_TRENDS = _limited("dead_counts", "id", "hour between 1 and cast({unix} / 3600 as bigint) - 48")
+_HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
+_KEPT = _limited("kept", "id", "source = :source and at < {unix} - :keep_s and manifest is not null order by at, id")
+"""A page never goes before an earlier one of the same time: a resend learns from later pages what has overtaken an event."""
+_DROPPED = _limited(
+    "dropped",
+    "consumer, id, source",
+    "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer) order by at",
+)
+_PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < {unix} - :keep_s")
+# Ids grow with time, so it is enough to look at the lowest ones, and no index on the time is needed.
+_AUDIT = """delete from {s}.audit where id in (
+    select id from (select id, at from {s}.audit order by id limit :limit) oldest where at < {ago:keep_s})"""
+
+
+class InboxAges(NamedTuple):
+    """The ages of one consumer's processed inbox rows, in seconds."""
+
+    name: str
+    oldest_s: float
+    """Has a meaning only with ``last_s``."""
+    last_s: float | None
+    """Of the newest row before the grace period. None if there is none."""
+    has_dropped: bool
+    """True if the consumer has records of dropped events."""
+
+
+def inbox_ages(admin: AdminSteps, names: Iterable[str], grace_s: float) -> Steps[list[InboxAges]]:
+    """Alone. Returns the ages for the consumers with these full names. One statement serves all."""
+    processed = "from {s}.inbox i where i.consumer = c.id and i.state = 'p'"
+    found = yield admin.sql(
+        f"select c.name, (select {{age:i.changed_at}} {processed} order by i.changed_at limit 1), "
+        f"(select {{age:i.changed_at}} {processed} and i.changed_at < {{ago:grace_s}} order by i.changed_at desc limit 1), "
+        "(select 1 from {s}.dropped d where d.consumer = c.id order by d.at limit 1) "
+        "from {s}.consumers c where c.name {text:names}",
+        names=admin.values(names),
+        grace_s=grace_s,
+    )
+    return [InboxAges(name, oldest_s, last_s, bool(dropped)) for name, oldest_s, last_s, dropped in found.rows]
+
+
+def last_activity_s(admin: AdminSteps, consumer: int, grace_s: float) -> Steps[float | None]:
+    """Returns the age of the newest processed row that is older than ``grace_s``. None if there is none."""
+    last = yield admin.sql(
+        "select {age:changed_at} from {s}.inbox where consumer = :consumer and state = 'p' "
+        "and changed_at < {ago:grace_s} order by changed_at desc limit 1",
+        consumer=consumer,
+        grace_s=grace_s,
+    )
+    return float(last.rows[0][0]) if last.rows else None
+
+
+def oldest_processed_s(admin: AdminSteps, consumer: int) -> Steps[float | None]:
+    """Returns the age of the oldest processed row that has no expiry of its own. None if there is none."""
+    oldest = yield admin.sql(
+        "select {age:changed_at} from {s}.inbox where consumer = :consumer and state = 'p' and expires is null "
+        "order by changed_at limit 1",
+        consumer=consumer,
+    )
+    return float(oldest.rows[0][0]) if oldest.rows else None
+
+
+def note_purged(admin: AdminSteps, consumer: int, age_s: float) -> Steps[None]:
+    """Alone. Moves ``purged_until`` forward to ``age_s`` ago, unless the consumer and all its rows are younger."""
+    yield admin.change(
+        "update {s}.consumers set purged_until = {unix} - :age_s where id = :consumer and purged_until < {unix} - :age_s and ("
+        "purged_until > 0 or started_at < {ago:age_s} or (select changed_at from {s}.inbox where consumer = :consumer and "
+        "state = 'p' order by changed_at limit 1) < {ago:age_s})",
+        consumer=consumer,
+        age_s=age_s,
+    )
+
+
+def delete_inbox_rows(admin: AdminSteps, limit: int, *, consumer: int, cutoff_s: float) -> Steps[int]:
+    """Deletes a consumer's processed inbox rows that are older than ``cutoff_s``, the oldest first."""
+    return _delete(admin, _INBOX, limit, consumer=consumer, cutoff_s=cutoff_s)
+
+
+def delete_expired_inbox_rows(admin: AdminSteps, limit: int) -> Steps[int]:
+    """Deletes inbox rows whose own expiry has passed."""
+    return _delete(admin, _EXPIRED, limit)
+
+
+def delete_dropped(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int]:
+    """Deletes a consumer's records of dropped events, as far as its inbox is purged."""
+    return _delete(admin, _DROPPED, limit, consumer=consumer)
+
+
+def delete_task_results(admin: AdminSteps, limit: int) -> Steps[int]:
+    """Deletes the results of ended tasks whose time is over."""
+    return _delete(admin, _RESULTS, limit)
+
+
+def delete_given_ids(admin: AdminSteps, limit: int, *, keep_s: float, source: str | None) -> Steps[int]:
+    """Deletes ids that callers gave to their events."""
+    return _delete(admin, _GIVEN_IDS, limit, keep_s=keep_s, source=source)
+
+
+def delete_requests(admin: AdminSteps, limit: int, *, keep_s: float, source: str | None) -> Steps[int]:
+    """Deletes requests, whose age counts from their deadline."""
+    return _delete(admin, _REQUESTS, limit, keep_s=keep_s, source=source)
+
+
+def delete_dead_letters(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
+    """Deletes closed dead letters."""
+    return _delete(admin, _LETTERS, limit, keep_s=keep_s, service=service)
+
+
+def delete_effects(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
+    """Deletes finished outside calls whose message has neither an inbox row nor an unclosed dead letter."""
+    return _delete(admin, _EFFECTS, limit, keep_s=keep_s, service=service)
+
+
+def delete_probes(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
+    """Deletes the records of resent keys."""
+    return _delete(admin, _PROBES, limit, keep_s=keep_s, service=service)
+
+
+def delete_kept_pages(admin: AdminSteps, limit: int, *, source: str, keep_s: float) -> Steps[int]:
+    """Deletes pages of kept events that have their manifest."""
+    return _delete(admin, _KEPT, limit, source=source, keep_s=keep_s)
+
+
+def delete_audit_rows(admin: AdminSteps, limit: int, *, keep_s: float) -> Steps[int]:
+    """Deletes audit rows."""
+    return _delete(admin, _AUDIT, limit, keep_s=keep_s)
+
+
+def delete_redrive_jobs(admin: AdminSteps, limit: int, *, keep_s: float) -> Steps[int]:
+    """Deletes redrive jobs that have ended."""
+    return _delete(admin, _JOBS, limit, keep_s=keep_s)
+
+
+def delete_trends(admin: AdminSteps, limit: int) -> Steps[int]:
+    """Deletes the hourly counts of dead letters after two days."""
+    return _delete(admin, _TRENDS, limit)
+
+
+def delete_holds(admin: AdminSteps, limit: int) -> Steps[int]:
+    """Deletes holds of causes that have ended."""
+    return _delete(admin, _HOLDS, limit)
+
+
+def delete_rows_of(admin: AdminSteps, limit: int, *, table: str, consumer: int) -> Steps[int]:
+    """Deletes a consumer's rows, of any age, from one of ``CONSUMER_TABLES``."""
+    key = _KEYS[table]
+    text = (
+        f"delete from {{s}}.{table} where (0, {key}) in "
+        f"(select 0, {key} from {{s}}.{table} where consumer = :consumer limit :limit)"
+    )
+    return _delete(admin, text, limit, consumer=consumer)
+
+
+def last_deletions(admin: AdminSteps, consumer: int) -> list[Callable[[], Steps[int]]]:
+    """Returns steps that delete a forgotten consumer's rows of ``meta``, and then the consumer. Each needs a transaction."""
+    return [
+        *(
+            partial(_delete, admin, "delete from {s}.meta where name like :rows", rows=rows)
+            for rows in meta.consumer_patterns(consumer)
+        ),
+        partial(_delete, admin, "delete from {s}.consumers where id = :id and service = ''", id=consumer),
+    ]
+
+
+def _delete(admin: AdminSteps, text: str, limit: int = 1, **params: Any) -> Steps[int]:
+    """The limit becomes part of the text: a generic plan would take it for a tenth of the table, and read all of that."""
+    return (yield admin.sql(text.replace(":limit", f"{limit:d}"), **params)).count

@@ -1,0 +1,305 @@
+"""Reads and changes redrive jobs (``redrive_jobs``), and the dead letters that each has yet to count (``redrive_letters``)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Literal, NamedTuple
+
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.letter_selection import Selection, conditions
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "COUNTS",
+    "Chosen",
+    "Fate",
+    "Job",
+    "LockedJob",
+    "add",
+    "add_letters",
+    "begin",
+    "cancel",
+    "consumers_of",
+    "delete_sent",
+    "delete_unsent",
+    "due",
+    "fates",
+    "find",
+    "lock",
+    "newest",
+    "next_unsent",
+    "number_of",
+    "save_progress",
+    "settle_unsent",
+    "take_over",
+]
+
+COUNTS = ("waiting", "done", "failed_again", "skipped", "refused")
+"""The counts of a job. Each dead letter that has had its turn is in one of them."""
+_FIELDS = (
+    "id",
+    "state",
+    "by",
+    "reason",
+    "consumers",
+    "fingerprint",
+    "rate",
+    "stop_after_failures",
+    "total",
+    *COUNTS,
+    "refusals",
+)
+Fate = Literal["done", "failed_again", "runnable", "held"]
+"""What has become of a redriven message. With the last two it still waits; ``held`` means that it cannot run now."""
+
+
+class Job(NamedTuple):
+    """One redrive job with its progress."""
+
+    id: int
+    state: str
+    by: str
+    reason: str
+    consumers: list[str]
+    fingerprint: str
+    rate: float | None
+    stop_after_failures: int | None
+    total: int
+    waiting: int
+    done: int
+    failed_again: int
+    skipped: int
+    refused: int
+    refusals: list[str]
+    at: str
+    changed_at: str
+    unattended: bool
+
+
+class LockedJob(NamedTuple):
+    """What a batch needs beside the ``Job``."""
+
+    decisions: list[str]
+    paced: float | None
+    """The time up to which the rate is used up, in Unix seconds. None before the first batch, and without a rate."""
+    now_s: float
+
+
+class Chosen(NamedTuple):
+    """A dead letter of a job, with the state and the number of redrives that it had at the job's start."""
+
+    position: int
+    letter: int
+    state: str
+    redrives: int
+
+
+def add(
+    admin: AdminSteps,
+    *,
+    request: str | None,
+    by: str,
+    reason: str,
+    fingerprint: str,
+    decisions: Sequence[str],
+    rate: float | None,
+    stop_after_failures: int | None,
+) -> Steps[int | None]:
+    """Inside. Adds a job without dead letters, and returns its number. None if there is a job for this ``request`` already."""
+    made = yield admin.sql(
+        """insert into {s}.redrive_jobs (request, by, reason, fingerprint, decisions, rate, stop_after_failures, at, changed_at)
+           values (:request, :by, :reason, :fingerprint, :decisions, :rate, :failures, {now}, {now})
+           on conflict do nothing returning id""",
+        request=request,
+        by=by,
+        reason=reason,
+        fingerprint=fingerprint,
+        rate=rate,
+        decisions=json.dumps(decisions),
+        failures=stop_after_failures,
+    )
+    return int(made.rows[0][0]) if made.rows else None
+
+
+def number_of(admin: AdminSteps, request: str | None) -> Steps[int]:
+    """Returns the number of the job that has kept ``add`` from adding one."""
+    return int((yield admin.sql("select id from {s}.redrive_jobs where request = :request", request=request)).rows[0][0])
+
+
+def add_letters(admin: AdminSteps, job: int, wanted: Selection, most: int) -> Steps[int]:
+    """Inside. Gives a job the first ``most`` dead letters that are ``wanted``, and returns how many it has."""
+    where, params = conditions(admin, wanted)
+    chosen = yield admin.sql(
+        f"""insert into {{s}}.redrive_letters (job, position, letter, state, redrives)
+            select :job, d.position, d.id, d.state, d.redrives from {{s}}.dead_letters d
+            join {{s}}.consumers c on c.id = d.consumer where {where} order by d.position, d.id limit :most""",
+        **params,
+        job=job,
+        most=most,
+    )
+    return chosen.count
+
+
+def consumers_of(admin: AdminSteps, job: int) -> Steps[list[str]]:
+    """Returns the full names of the consumers whose dead letters the job has."""
+    found = yield admin.sql(
+        "select name from {s}.consumers where id in (select distinct (select consumer from {s}.dead_letters where id = letter) "
+        "from {s}.redrive_letters where job = :job) order by name",
+        job=job,
+    )
+    return [name for (name,) in found.rows]
+
+
+def begin(admin: AdminSteps, job: int, total: int, consumers: Sequence[str]) -> Steps[None]:
+    """Inside. Makes a new job due now. One without dead letters is finished at once."""
+    yield admin.change(
+        "update {s}.redrive_jobs set total = :total, consumers = :consumers, state = :state, "
+        "next_at = case when :busy then {now} end where id = :job",
+        job=job,
+        total=total,
+        consumers=json.dumps(consumers),
+        busy=total > 0,
+        state="running" if total else "finished",
+    )
+
+
+def find(admin: AdminSteps, job: int, *, unattended_s: float) -> Steps[Job | None]:
+    """Returns the job with this number, or None. A running job is unattended once it has been due for ``unattended_s``."""
+    found = yield from _jobs(admin, "where id = :job", job=job, silent_s=unattended_s)
+    return found[0] if found else None
+
+
+def newest(admin: AdminSteps, limit: int, *, unattended_s: float) -> Steps[list[Job]]:
+    """Returns the newest jobs. ``unattended_s`` is as in ``find``."""
+    return (yield from _jobs(admin, "order by id desc limit :limit", limit=limit, silent_s=unattended_s))
+
+
+def _jobs(admin: AdminSteps, which: str, **params: Any) -> Steps[list[Job]]:
+    found = yield admin.sql(
+        f"select {', '.join(_FIELDS)}, {{at:at}}, {{at:changed_at}}, state = 'running' and next_at < {{ago:silent_s}} "
+        f"from {{s}}.redrive_jobs {which}",
+        **params,
+    )
+    return [_job(row) for row in found.rows]
+
+
+def _job(row: tuple[Any, ...]) -> Job:
+    consumers, refusals = (json.loads(row[_FIELDS.index(name)]) for name in ("consumers", "refusals"))
+    return Job(*row)._replace(consumers=consumers, refusals=refusals, unattended=bool(row[-1]))
+
+
+def cancel(admin: AdminSteps, job: int) -> Steps[bool]:
+    """Inside. Marks a job as cancelled. Returns False if it is not running."""
+    ended = yield admin.sql(
+        "update {s}.redrive_jobs set state = 'cancelled', changed_at = {now} where id = :job and state = 'running'", job=job
+    )
+    return bool(ended.count)
+
+
+def due(admin: AdminSteps) -> Steps[list[int]]:
+    """Returns at most ten unfinished jobs that no process is advancing."""
+    found = yield admin.sql("select id from {s}.redrive_jobs where next_at <= (select {now}) order by next_at limit 10")
+    return [number for (number,) in found.rows]
+
+
+def take_over(admin: AdminSteps, job: int, due_in_s: float) -> Steps[bool]:
+    """Makes a job that is due wait for ``due_in_s``. Returns False if it is not due, or another process has locked it."""
+    taken = yield admin.sql(
+        "update {s}.redrive_jobs set next_at = {in:keep_s} where id in "
+        "(select id from {s}.redrive_jobs where id = :job and next_at <= {now} {skip})",
+        job=job,
+        keep_s=due_in_s,
+    )
+    return bool(taken.count)
+
+
+def lock(admin: AdminSteps, job: int) -> Steps[LockedJob | None]:
+    """Inside. Locks a job for one batch. None if it has nothing left to do, or another process has locked it."""
+    locked = yield admin.sql(
+        "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}", job=job
+    )
+    return next((LockedJob(json.loads(decisions), paced, now_s) for decisions, paced, now_s in locked.rows), None)
+
+
+def save_progress(
+    admin: AdminSteps,
+    job: int,
+    *,
+    state: str,
+    counts: Mapping[str, int],
+    refusals: Sequence[str],
+    paced: float | None,
+    busy: bool,
+    due_in_s: float,
+    moved: bool,
+) -> Steps[None]:
+    """Inside. Stores the result of a batch, with each of ``COUNTS``. A ``busy`` job is due again in ``due_in_s``, and any other
+    never. Only a job that has ``moved`` counts as changed."""
+    yield admin.change(
+        f"""update {{s}}.redrive_jobs set {", ".join(f"{name} = :{name}" for name in COUNTS)}, state = :state, paced = :paced,
+                refusals = :refusals, next_at = case when :busy then {{in:keep_s}} end,
+                changed_at = case when :moved then {{now}} else changed_at end where id = :job""",
+        **counts,
+        state=state,
+        refusals=json.dumps(refusals),
+        paced=paced,
+        job=job,
+        busy=busy,
+        keep_s=due_in_s,
+        moved=moved,
+    )
+
+
+def fates(admin: AdminSteps, job: int) -> Steps[list[tuple[int, Fate | None]]]:
+    """Returns each dead letter that the job has redriven and not yet counted, with its fate, or None if it is gone. A message
+    is ``held`` if its key is, or if a version before it is missing. One whose key is not blocked has left that key to wait for
+    a version."""
+    found = yield admin.sql(
+        """select i.letter, (
+               select case when d.redrives > i.redrives + 1 or d.state in ('open', 'discarded') then 'failed_again'
+                   when d.state = 'done' then 'done'
+                   when d.key is null or (select b.state from {s}.blocked_keys b where b.consumer = d.consumer
+                       and b.topic = d.topic and b.key = d.key and b.keyed = d.keyed) not in ('held', 'gap') then 'runnable'
+                   else 'held' end
+               from {s}.dead_letters d where d.id = i.letter)
+           from {s}.redrive_letters i where i.job = :job and i.sent = 1""",
+        job=job,
+    )
+    return [(letter, fate) for letter, fate in found.rows]
+
+
+def delete_sent(admin: AdminSteps, job: int, letters: Iterable[int]) -> Steps[None]:
+    """Inside. Takes redriven dead letters out of a job, once their results are counted."""
+    yield admin.change(
+        "delete from {s}.redrive_letters where job = :job and sent = 1 and letter {any:ended}",
+        job=job,
+        ended=admin.values(letters),
+    )
+
+
+def next_unsent(admin: AdminSteps, job: int, count: int) -> Steps[list[Chosen]]:
+    """Returns the next ``count`` dead letters that have not had their turn."""
+    found = yield admin.sql(
+        "select position, letter, state, redrives from {s}.redrive_letters where job = :job and sent = 0 "
+        "order by position, letter limit :count",
+        job=job,
+        count=count,
+    )
+    return [Chosen(*row) for row in found.rows]
+
+
+def settle_unsent(admin: AdminSteps, job: int, chosen: Chosen, *, sent: bool) -> Steps[None]:
+    """Inside. Records that a dead letter has had its turn: it stays in the job if it was ``sent``, and leaves it otherwise."""
+    change = "update {s}.redrive_letters set sent = 1" if sent else "delete from {s}.redrive_letters"
+    yield admin.change(
+        f"{change} where job = :job and sent = 0 and position = :position and letter = :letter",
+        job=job,
+        position=chosen.position,
+        letter=chosen.letter,
+    )
+
+
+def delete_unsent(admin: AdminSteps, job: int) -> Steps[None]:
+    """Inside. Takes all dead letters out of a job that have not had their turn."""
+    yield admin.change("delete from {s}.redrive_letters where job = :job and sent = 0", job=job)

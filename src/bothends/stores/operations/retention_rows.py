@@ -1,0 +1,48 @@
+"""Reads and writes the rows of ``meta`` that say how long each service keeps its history."""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from msgspec.structs import astuple
+
+from bothends.stores import json_rows
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.meta import BEGINS, RETENTION, beginning
+from bothends.stores.steps import Steps
+
+__all__ = ["Retention", "save", "stored"]
+
+_SERVICES_MAX = 10_000
+
+
+class Retention(NamedTuple):
+    """The seconds for which one service keeps its history, and the ids that callers gave for its ``source``."""
+
+    service: str
+    source: str
+    history_s: float
+    given_ids_s: float
+
+
+def stored(admin: AdminSteps) -> Steps[dict[str, Retention]]:
+    """Returns what all services have stored, by their names. Raises ConfigError for a row that cannot be read."""
+    rows = yield admin.sql(
+        f"select name, value from {{s}}.meta where {BEGINS} limit :most", **beginning(RETENTION), most=_SERVICES_MAX
+    )
+    found = {}
+    for name, value in rows.rows:
+        if (fields := json_rows.parsed(value, json_rows.RetentionFields)) is None:
+            raise json_rows.unreadable(name)
+        found[fields.service] = Retention(*astuple(fields))
+    return found
+
+
+def save(admin: AdminSteps, retention: Retention) -> Steps[None]:
+    """Inside. Stores the retention of one service."""
+    yield admin.change(
+        "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do update set value = excluded.value",
+        name=RETENTION + retention.service,
+        value=json.dumps(retention),
+    )
