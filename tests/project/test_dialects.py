@@ -19,7 +19,6 @@ MAY_ASK = {
     "outbox.py": "the caller's connection is psycopg's",
     "system/sqlite_wal.py": "files of SQLite, also the embedded log",
     "system/wakeup.py": "names the outbox behind a URL",
-    "handling/running/sqlalchemy_orm.py": "SQLAlchemy's URLs by database",
 }
 """Files outside ``stores/`` that ask which database or driver it is, with the reason. The list may only become shorter: give
 ``Dialect`` (``stores/dialect.py``) a capability instead of adding a file."""

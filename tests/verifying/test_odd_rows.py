@@ -7,7 +7,7 @@ from typing import get_args
 
 import pytest
 
-from bothends.stores.consumers import Seen
+from bothends.stores.meta import Seen
 from tests.verifying import odd
 from tests.verifying.conftest import on_both_stores
 from tests.verifying.readers import dashboard, failed_commands, failed_routes

@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
-from bothends.stores.consumers import seen_row
 from bothends.stores.dialect import SqlTexts
-from bothends.stores.meta_names import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning, seen_row
 from bothends.stores.steps import Steps
 
 __all__ = ["ReadingHistory", "clear_starts", "has_inbox_rows", "reading_history", "reset_ages_s"]

@@ -40,7 +40,7 @@ def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: b
 def read_state(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[RequestState | None]:
     """Inside. Returns None if the inbox lacks the request."""
     found = yield texts.sql(
-        f"select cast(state as text), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
+        f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
     )
     return RequestState(*found.rows[0]) if found.rows else None
 
@@ -59,11 +59,13 @@ def read_failure(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps
 def record_deadline(texts: SqlTexts, consumer: int, name: tuple[str, str], *, is_missed: bool) -> Steps[bool]:
     """Alone. Stores among the request's outside calls whether it has missed its deadline, and returns that. The first record
     counts, and a request that has begun an outside call has met its deadline."""
-    stored = yield texts.sql(
+    stored = yield from texts.upsert(
         "insert into {s}.effects as e (consumer, source, message_id, name, state, key) "
         "values (:consumer, :source, :id, '(deadline)', 'completed', "
-        f"case when exists (select 1 from {{s}}.effects {_OF_MESSAGE}) then 'met' else :verdict end) "
-        "on conflict (consumer, message_id, source, name) do update set key = e.key returning key",
+        f"case when exists (select 1 from {{s}}.effects {_OF_MESSAGE}) then 'met' else :verdict end)",
+        unique="consumer, message_id, source, name",
+        update="key = e.key",
+        returning="key",
         consumer=consumer,
         source=name[0],
         id=name[1],

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from bothends.brokers.contract import Partition
 from bothends.events import TYPE_MAX
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.stores.consumers import SEEN_MAX, Seen
+from bothends.stores.consumers import SEEN_MAX
+from bothends.stores.meta import Seen
 from bothends.worker.work import Item
 
 __all__ = ["OutcomeCounts"]

@@ -11,8 +11,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.core.content_hash import content_hash
 from bothends.message import RecordPosition
-from bothends.stores.carried_over import note_row
 from bothends.stores.inbox_types import Entry
+from bothends.stores.meta import carried_over_row
 from tests.cli.conftest import bothends, project, shelf
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, _fast_time, _real_time, attentive, pg_store, sqlite_store, store
@@ -56,7 +56,9 @@ class Old(Desk):
             self.store.inbox.register(name=self.group, service=self.service.name, owner="", start_at="latest", topics=topics)
         ).id
         self.change(
-            "insert into {s}.meta (name, value) values (:name, :value)", name=note_row(self.number), value=json.dumps(topics)
+            "insert into {s}.meta (name, value) values (:name, :value)",
+            name=carried_over_row(self.number),
+            value=json.dumps(topics),
         )
         for topic, offset in zip(topics, (position, retry_position), strict=True):
             if offset is not None:

@@ -8,7 +8,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.core.content_hash import content_hash
 from bothends.message import RecordPosition
-from bothends.stores.carried_over import note_row
+from bothends.stores.meta import carried_over_row
 from bothends.stores.steps import run
 from tests.releases.consumers.conftest import append, body
 
@@ -39,7 +39,9 @@ def notes(project, shelf):
     for number in numbers:
         connection.execute(
             store.admin.change(
-                "insert into {s}.meta (name, value) values (:name, :value)", name=note_row(number), value=json.dumps(topics)
+                "insert into {s}.meta (name, value) values (:name, :value)",
+                name=carried_over_row(number),
+                value=json.dumps(topics),
             )
         )
     connection.execute(

@@ -13,6 +13,7 @@ from functools import cache
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
+from bothends.config.schemes import STORES
 from bothends.contexts import RUNNING
 from bothends.errors import ConfigError, MissingExtra
 from bothends.handling.running.missing_awaits import watch
@@ -29,9 +30,6 @@ if TYPE_CHECKING:
     from bothends.service import Consumer
 
 __all__ = ["check_factory", "listen", "orm_kind", "orm_of"]
-
-_URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite://"}
-_ASYNC_URLS = {"postgresql": "postgresql+psycopg://", "sqlite": "sqlite+aiosqlite://"}
 
 _LIBRARY_PACKAGES = ("bothends", "sqlalchemy", "contextlib")
 _FLUSHES_MAX = 100
@@ -185,8 +183,8 @@ def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
         return Orm()
     _register_listeners()
     if not is_async:
-        return SqlalchemyOrm(consumer.name, factory, _URLS[dialect.name])
-    return AsyncSqlalchemyOrm(consumer.name, factory, _ASYNC_URLS[dialect.name])
+        return SqlalchemyOrm(consumer.name, factory, STORES[dialect.name].sqlalchemy)
+    return AsyncSqlalchemyOrm(consumer.name, factory, STORES[dialect.name].sqlalchemy_async)
 
 
 class _ConnectionSnapshot:

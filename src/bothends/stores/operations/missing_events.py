@@ -65,8 +65,8 @@ def recent_sources(texts: SqlTexts, consumer: int, rows_max: int) -> Steps[list[
 def totals(texts: SqlTexts, consumer: int, origins: Sequence[int]) -> Steps[Totals]:
     found = yield texts.sql(
         "select {unix}, min(since), min(case when missing then since end), "
-        "cast(coalesce(sum(case when missing then count end), 0) as bigint), "
-        f"cast(coalesce(sum(case when number = {FORGOTTEN} then count end), 0) as bigint) {_OPEN}",
+        "cast(coalesce(sum(case when missing then count end), 0) as {type:bigint}), "
+        f"cast(coalesce(sum(case when number = {FORGOTTEN} then count end), 0) as {{type:bigint}}) {_OPEN}",
         consumer=consumer,
         origins=texts.values(origins),
     )
@@ -90,8 +90,9 @@ def incomplete_manifests(
 def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[Dismissed]]:
     """Takes the lock on the consumer's manifests, and deletes those that miss events."""
     yield from admin.lock(f"manifests {consumer}")
-    gone = yield admin.sql(
-        "delete from {s}.manifests where consumer = :consumer and missing = true returning origin, count, pages",
+    gone = yield from admin.change_returning(
+        "delete from {s}.manifests where consumer = :consumer and missing = true",
+        returning="origin, count, pages",
         consumer=consumer,
     )
     return [Dismissed(*row) for row in gone.rows]
