@@ -27,7 +27,7 @@ def test_the_guide_is_true(servicebus_url: str, tmp_path: Path) -> None:
     replace = {"127.0.0.1:25690": urlsplit(servicebus_url).netloc.rpartition("@")[2], "shop.events": f"{prefix}shop.events"}
     with closing(ServiceBusBroker(servicebus_url)) as broker, Reader(tmp_path, replace=replace, hide=[prefix]) as reader:
         try:
-            reader.read(blocks(ROOT / "docs/how-to/service-bus.md"))
+            reader.read(blocks(ROOT / "docs/how-to/queues.md") + blocks(ROOT / "docs/how-to/service-bus.md"))
         finally:
             broker.delete_topic(f"{prefix}shop.events")
 

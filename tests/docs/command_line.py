@@ -76,6 +76,7 @@ def reference() -> str:
     shared = _shared()
     lines = [_HEAD, "## Shared options\n", "Each command below names those that it takes.\n", *_table(shared)]
     group = ""
+    described: dict[_Row, str] = {}
     for name, command in commands():
         words = name.split()
         if len(words) > 2 and words[1] != group:
@@ -83,7 +84,7 @@ def reference() -> str:
             lines.append(f"## `bothends {group}`\n")
         elif len(words) == 2:
             group = ""
-        lines += _command(name, command, "###" if group else "##", shared)
+        lines += _command(name, command, "###" if group else "##", shared, described)
     return "\n".join(lines)
 
 
@@ -106,7 +107,8 @@ def _table(rows: list[_Row]) -> list[str]:
     return ["| Option | Meaning |", "| --- | --- |", *(f"| {row.usage} | {row.meaning} |" for row in rows), ""] if rows else []
 
 
-def _command(name: str, command: Any, level: str, shared: list[_Row]) -> list[str]:
+def _command(name: str, command: Any, level: str, shared: list[_Row], described: dict[_Row, str]) -> list[str]:
+    """Returns its section. ``described`` has the first command of each option so far, and gets those of this one."""
     arguments = [p for p in command.params if p.param_type_name == "argument" and not p.hidden]
     shown = " ".join(_argument(p) for p in arguments)
     help_ = " ".join((command.help or "").split())
@@ -114,7 +116,14 @@ def _command(name: str, command: Any, level: str, shared: list[_Row]) -> list[st
     lines = [f"{level} `{name}{' ' + shown if shown else ''}`\n", f"{help_}\n"]
     if taken := [f"`{row.name}`" for row in shared if row in rows]:
         lines.append(f"[Shared](#shared-options): {', '.join(taken)}\n")
-    return lines + _table([row for row in rows if row not in shared])
+    by_command: dict[str, list[_Row]] = {}
+    for row in rows:
+        if row not in shared:
+            by_command.setdefault(described.setdefault(row, name), []).append(row)
+    own = by_command.pop(name, [])
+    for earlier, same in by_command.items():
+        lines.append(f"As for `{earlier}`: {', '.join(f'`{row.name}`' for row in same)}\n")
+    return lines + _table(own)
 
 
 def _argument(parameter: Any) -> str:
