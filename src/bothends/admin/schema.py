@@ -9,27 +9,27 @@ from typing import Any, NamedTuple
 from bothends.app import App
 from bothends.config.resolving import need_database
 from bothends.config.urls import mask
-from bothends.core.capped_counts import at_least
 from bothends.core.display import amount, size
 from bothends.stores import Store, open_store, schema
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
+from bothends.stores.operations.table_contents import RowKind, count_contents
 from bothends.stores.steps import Steps, run
 
 __all__ = ["Tables", "apply", "losses", "not_rolling", "tables_of"]
 
-_ROWS = (
-    ("held where state <> 'dead'", "held event", None),
-    ("held where state = 'dead'", "dead event", None),
-    ("delayed", "delayed event", None),
-    ("parked", "parked message", None),
-    ("dead_letters where state = 'open'", "open dead letter", None),
-    ("inbox", "inbox row", None),
-    ("effects", "effect's record", "effects' records"),
-    ("audit", "audit row", None),
-)
-"""The rows that matter, with the noun for one of them and for several."""
-_KEPT, _KEPT_SINCE = ("kept where count > 0", "page of kept events", "pages of kept events"), 8
+_NOUNS: dict[RowKind, tuple[str, str | None]] = {
+    "unpublished": ("unpublished event", None),
+    "held": ("held event", None),
+    "dead": ("dead event", None),
+    "delayed": ("delayed event", None),
+    "parked": ("parked message", None),
+    "dead_letters": ("open dead letter", None),
+    "inbox": ("inbox row", None),
+    "effects": ("effect's record", "effects' records"),
+    "audit": ("audit row", None),
+    "kept": ("page of kept events", "pages of kept events"),
+}
+"""For one row of each kind, and for several."""
 _LATER = "the tables and columns of the later versions, with their contents"
 
 
@@ -97,7 +97,7 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
         with closing(store.connect(name="bothends schema")) as connection:
             found = schema.shape(store, connection=connection)
             if found.start > to:
-                rows = run(_rows(store.admin, found.start), connection) if to == 0 else [_LATER]
+                rows = run(_describe_contents(store.admin, found.start), connection) if to == 0 else [_LATER]
                 lost.append(
                     f"{mask(store.url)} goes from version {found.version} down to {to} and loses "
                     f"{', '.join(rows) or 'tables that are empty'}."
@@ -105,13 +105,8 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
     return lost
 
 
-def _rows(admin: AdminSteps, version: int) -> Steps[list[str]]:
-    waiting = yield admin.waiting(COUNT_MAX, SCAN_MAX)
-    events = sum(row[1] for row in waiting.rows)
-    stopped = events >= COUNT_MAX or not all(row[3] for row in waiting.rows)
-    counts: list[tuple[int, str, str | None]] = [(at_least(events, stopped), "unpublished event", None)]
-    for rows, one, many in (*_ROWS, _KEPT) if version >= _KEPT_SINCE else _ROWS:
-        counts.append(((yield from counted(admin, f"{{s}}.{rows}")), one, many))
-    found = [amount(count, one, many) for count, one, many in counts if count]
+def _describe_contents(admin: AdminSteps, version: int) -> Steps[list[str]]:
+    counts = yield from count_contents(admin, version)
+    found = [amount(count, *_NOUNS[kind]) for kind, count in counts.items() if count]
     slots = yield from admin.slots()
     return found + [f"the slot {row[0]} with {size(int(row[5] or 0))} of the log" for row in slots.rows if row[4] is not None]

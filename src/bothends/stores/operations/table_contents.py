@@ -1,0 +1,40 @@
+"""Counts what our tables contain, before an operator drops them."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from bothends.core.capped_counts import at_least
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
+from bothends.stores.steps import Steps
+
+__all__ = ["RowKind", "count_contents"]
+
+RowKind = Literal["unpublished", "held", "dead", "delayed", "parked", "dead_letters", "inbox", "effects", "audit", "kept"]
+
+_ROWS: dict[RowKind, str] = {
+    "held": "held where state <> 'dead'",
+    "dead": "held where state = 'dead'",
+    "delayed": "delayed",
+    "parked": "parked",
+    "dead_letters": "dead_letters where state = 'open'",
+    "inbox": "inbox",
+    "effects": "effects",
+    "audit": "audit",
+    "kept": "kept where count > 0",
+}
+_KEPT_SINCE = 8
+"""The first version of the tables that has ``kept``."""
+
+
+def count_contents(admin: AdminSteps, version: int) -> Steps[dict[RowKind, int]]:
+    """Counts the rows that matter in tables of this version, each kind up to ``COUNT_MAX``."""
+    waiting = yield admin.waiting(COUNT_MAX, SCAN_MAX)
+    events = sum(row[1] for row in waiting.rows)
+    stopped = events >= COUNT_MAX or not all(row[3] for row in waiting.rows)
+    counts: dict[RowKind, int] = {"unpublished": at_least(events, stopped)}
+    for kind, rows in _ROWS.items():
+        if kind != "kept" or version >= _KEPT_SINCE:
+            counts[kind] = yield from counted(admin, f"{{s}}.{rows}")
+    return counts
