@@ -129,11 +129,6 @@ class _StampedPublisher:
         return reports
 
 
-def _verification(module: str, formerly: str) -> Any:
-    """An older version has the module in its engine."""
-    return import_module(f"bothends.verification.{module}" if find_spec("bothends.wiring") else f"bothends.{formerly}")
-
-
 def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     broker: Any = open_broker(task["broker"])
     confirmed: dict[int, float] = {}
@@ -150,7 +145,7 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     store: Any = open_store(task["database"])
     keeps: dict[str, Any] = {"keeps": {"orders": 86_400.0}} if task.get("keep") else {}  # an older version has no such setting
     if keeps:
-        _verification("manifest_writer", "relay.listing").EVERY_S = 0.25
+        import_module("bothends.verification.manifest_writer").EVERY_S = 0.25  # type: ignore[attr-defined]
     Relay(
         TimedStore(store, noted) if task.get("timed") else store,
         Stamped(broker, confirmed) if task.get("stamp") else broker,
@@ -253,7 +248,7 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()
     if task.get("verify"):
-        verifier = _verification("verifier", "worker.verifier").Verifier(member, lambda: open_broker(task["broker"]))
+        verifier = import_module("bothends.verification.verifier").Verifier(member, lambda: open_broker(task["broker"]))
         threading.Thread(target=verifier.run, args=(stop, threading.Event()), daemon=True).start()
     member.run(stop, threading.Event())
     over.set()
