@@ -41,6 +41,7 @@ from bothends.worker.in_flight import InFlight
 from bothends.worker.stall_detector import TroubleReport
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
+from tests.wired import relay_hooks
 from tests.worker.conftest import TOPIC, Desk, prepared
 from tests.worker.simulated import Stage, staged
 from tests.worker.working import Run, join, publish
@@ -515,11 +516,13 @@ def test_a_relay_says_why_it_has_stopped_until_the_next_one_runs(shelf: Shelf, t
     stop, ready = threading.Event(), threading.Event()
     with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         with pytest.raises(ConfigError):
-            Relay(shelf.store, broker).run(stop)
+            Relay(shelf.store, broker, hooks=relay_hooks).run(stop)
         [finding] = found()
         assert (finding.kind, "belongs to broker kafka:other" in finding.what) == ("relay_stopped", True)
         thread = threading.Thread(
-            target=Relay(shelf.store, broker, settings=RelaySettings(adopt=True)).run, args=(stop, ready), daemon=True
+            target=Relay(shelf.store, broker, settings=RelaySettings(adopt=True), hooks=relay_hooks).run,
+            args=(stop, ready),
+            daemon=True,
         )
         thread.start()
         try:

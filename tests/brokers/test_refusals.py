@@ -32,6 +32,7 @@ from tests.brokers.patience import LONG_S
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.brokers.test_postgresql_trouble import add
 from tests.waiting import HANG_S, until
+from tests.wired import relay_hooks
 from tests.worker.conftest import Desk, prepared
 from tests.worker.working import publish
 
@@ -85,7 +86,7 @@ def site(pg_database: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest
 @pytest.mark.parametrize("refuser", ["broker", "database"])
 def test_a_relay(site: Site, refuser: str) -> None:
     add(site.url, 0, 3)
-    relay = Relay(site.desk.store, site.broker, settings=RelaySettings(lease_s=LONG_S))
+    relay = Relay(site.desk.store, site.broker, settings=RelaySettings(lease_s=LONG_S), hooks=relay_hooks)
     with site.refusing(tables_of(site.url, "t")[0] if refuser == "broker" else "bothends.relays", relay.run) as mend:
         assert ("not here" if refuser == "broker" else "RaiseException") in site.is_told()
         mend()

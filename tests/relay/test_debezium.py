@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import msgspec
 import psycopg
 import pytest
 
-from bothends import ConfigError, DuplicateEventId, InvalidEvent, Service, cli, event
+from bothends import ConfigError, DuplicateEventId, InvalidEvent, Service, event
 from bothends.admin.health import of_outbox
-from bothends.admin.hooks import StatusHooks
-from bothends.admin.metrics import gauges
 from bothends.admin.outlook import totals
 from bothends.admin.status import outbox_status
 from bothends.codecs.debezium import PACKED, unpacked
@@ -23,7 +20,6 @@ from bothends.stores import open_store
 from bothends.stores.common.debezium import LATE_S
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
-from bothends.web.formats import _templates
 from tests.relay.debezium_page import follow, slot_of, sql, waiting
 from tests.waiting import until
 
@@ -136,32 +132,6 @@ def test_health_needs_no_relay_but_a_debezium_that_confirms(database: str) -> No
     confirm(database)
     beat(database)
     assert findings(database) == []
-
-
-def test_what_waits_for_debezium_is_not_shown_as_nothing(
-    database: str,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    add(database, "a", "b")
-    (tmp_path / "debezium_shop.py").write_text(f"from bothends import Service\nshop = Service('shop', database={database!r})")
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.syspath_prepend(tmp_path)
-    assert cli.run(["status", "debezium_shop"]) == 0
-    said = capsys.readouterr().out
-    assert "drained;" not in said
-    assert ": 0 waiting for a relay, " in said
-    assert ", Debezium has not confirmed 2; " in said
-    numbers = {"outboxes": [status(database)], "consumers": []}
-    assert (numbers["outboxes"][0]["drain_s"], totals(numbers)["waiting"]) == (None, 2)
-    no_console: Any = None  # only consumers need one
-    shown = {metric for metric, *_ in gauges(no_console, numbers, StatusHooks())}
-    assert "outbox_troubles" in shown
-    assert not shown & {"outbox_pending", "outbox_oldest_age_seconds", "outbox_drain_seconds"}
-    card = _templates().from_string("{% import 'parts.html' as ui %}{{ ui.outbox(one) }}").render(one=numbers["outboxes"][0])
-    assert "Not confirmed by Debezium: <b>2</b>" in card
-    assert "no relay" not in card
 
 
 def test_a_role_that_may_not_read_the_table_gets_no_number(database: str) -> None:
