@@ -26,7 +26,7 @@ from starlette.routing import Route
 from bothends import Retry, Service, event, running
 from bothends.brokers.contract import BatchReport, Outgoing
 from bothends.errors import Blame, PublishError
-from bothends.relay.spans import Traced
+from bothends.relay.spans import TracedPublisher
 from bothends.repairs.audit import Actor
 from bothends.repairs.redrive import redrive
 from bothends.stores import open_store
@@ -241,7 +241,8 @@ def test_a_send_ends_as_confirmed_refused_or_unanswered(spans: Exporter) -> None
     inner, active = Mock(), traces.active()
     assert active is not None
     inner.poll.return_value = [BatchReport(1, {2: PublishError("too large", blame=Blame.MESSAGE, reason="too_large")})]
-    publisher, record = Traced(inner, active, "amqps://x"), Outgoing("t", None, b"", [("ce_traceparent", PARENT.encode())])
+    publisher = TracedPublisher(inner, active, "amqps://x")
+    record = Outgoing("t", None, b"", [("ce_traceparent", PARENT.encode())])
     publisher.send(1, [record._replace(headers=[]), record, record])
     publisher.send(2, [record])
     assert spans.named() == []

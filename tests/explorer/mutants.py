@@ -252,7 +252,7 @@ def _returns_for(state: Any, move: Any) -> Replace:
 
 
 def _settle_first(self: Pipeline, batch: Any) -> None:
-    self._settle_streams([batch])
+    self._settle_table_batches([batch])
 
 
 def _forgets_failures(plain: Any) -> Any:
@@ -402,9 +402,9 @@ MUTANTS = [
     Mutant("an effect's key is made anew", effects, "effect_key", lambda plain: lambda *_: str(uuid.uuid4())),
     Mutant("the other side's error is taken for a no", EffectSteps, "fail", altered("state = :state", "state = 'not_sent'")),
     Mutant("the relay marks before the confirmation", Pipeline, "send", before(_settle_first)),
-    Mutant("the relay forgets failures", Pipeline, "_note", _forgets_failures),
+    Mutant("the relay forgets failures", Pipeline, "_apply_publisher_reports", _forgets_failures),
     Mutant("after a failure all in flight counts as confirmed", Pipeline, "recover", _window_is_done),
-    Mutant("the relay never marks", Pipeline, "_settle_streams", nothing),
+    Mutant("the relay never marks", Pipeline, "_settle_table_batches", nothing),
     Mutant("published rows are not deleted", sqlite_relay, "fenced", _without_deleting),
     Mutant("the relay reads backwards", SqliteRows, "fetch", _reversed_rows),
     Mutant("the relay skips a row", SqliteRows, "fetch", _skips_the_first),

@@ -25,7 +25,7 @@ def test_a_relay_that_marks_before_the_confirmation(monkeypatch: pytest.MonkeyPa
     plain = pipeline.Pipeline.send
 
     def send(self: pipeline.Pipeline, batch: Any) -> bool:
-        self._settle_streams([batch])
+        self._settle_table_batches([batch])
         return plain(self, batch)
 
     monkeypatch.setattr(pipeline.Pipeline, "send", send)

@@ -10,7 +10,7 @@ from msgspec.structs import force_setattr, replace
 from bothends.core import connection_loans
 from bothends.errors import Blame
 from bothends.relay.lease import RelayLease
-from bothends.relay.page_fetcher import Blocked
+from bothends.relay.page_fetcher import BlockedKeys
 from bothends.relay.pipeline import Pipeline
 from bothends.relay.retries import Retries
 from bothends.stores.resend_plan import ResendPlan
@@ -88,8 +88,8 @@ def _the_explorers(*names: str) -> list[Mutant]:
 
 
 OF_HISTORIES = [
-    Mutant("lanes are given up with batches in flight", RelayLease, "_leaving_with", _never),
-    Mutant("a key that was free stays free", Blocked, "forget", lambda plain: lambda self: None),
+    Mutant("lanes are given up with batches in flight", RelayLease, "_leaving_batches", _never),
+    Mutant("a key that was free stays free", BlockedKeys, "clear_cache", lambda plain: lambda self: None),
     Mutant(
         "a copy does not name the events in flight",
         LaterEvents,
@@ -131,7 +131,7 @@ OF_RELAYS = [
     Mutant("a dead relay's lanes stay its own", SqliteLeases, "leave", altered("set relay = null", "set relay = relay")),
     Mutant("held keys are overlooked", SqliteHeld, "blocked", answers(set())),
     Mutant("a held key's next row is not woken", Ground, "connect", _without("bothends_held_deleted")),
-    Mutant("the broker's faults are charged to events", Retries, "_judge", _charging_anybody),
+    Mutant("the broker's faults are charged to events", Retries, "_record_probe_outcome", _charging_anybody),
     *_the_explorers(
         "the relay marks before the confirmation",
         "the relay forgets failures",
@@ -146,8 +146,8 @@ OF_RESENDS = [
     Mutant(
         "what is gathered is not stored before its events are done",
         Pipeline,
-        "fenced",
-        lambda plain: lambda self, steps: self._begin_fenced(steps)(),
+        "run_fenced",
+        lambda plain: lambda self, steps: self.begin_fenced(steps)(),
     ),
     Mutant(
         "a copy does not name the events that were published meanwhile",

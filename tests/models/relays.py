@@ -95,7 +95,7 @@ class Relays(Several):
         def main(process: Process) -> None:
             relay = Relay(self.store, self.broker, name=process.name, settings=self.settings, hooks=wiring.relay_hooks)
             wake_up: Any = NoWakeUp(self.simulation)
-            relay._terms(process.stopping, 20.0, wake_up)
+            relay._publish_until_stopped(process.stopping, 20.0, wake_up)
 
         return self.simulation.start("relay", main)
 

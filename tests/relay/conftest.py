@@ -47,9 +47,9 @@ NEVER_S = 3600.0
 """A lease or a timeout that does not run out within a test."""
 HASTE = {
     "bothends.core.backoff._PAUSES": Backoff(0.02, 0.1),
-    "bothends.relay.lease.ASK_S": 0.1,
-    "bothends.relay.retries._LOOK_S": 0.01,
-    "bothends.relay.retries._WORK_S": 0.03,
+    "bothends.relay.lease.BROKER_TIMEOUT_S": 0.1,
+    "bothends.relay.retries._RELEASE_INTERVAL_S": 0.01,
+    "bothends.relay.retries._SURVEY_INTERVAL_S": 0.03,
     "bothends.relay.wal.source.AGAIN": Backoff(0.1, 0.4),
     "bothends.relay.wal.reader.STORE_BUSY_S": 0.03,
     "bothends.relay.wal.reader.STORE_IDLE_S": 0.1,

@@ -11,7 +11,7 @@ import pytest
 from bothends.brokers.contract import BatchReport
 from bothends.core.relay_rules import PAGE_BYTES
 from bothends.relay.events import LanesChanged, Published, SourceChanged
-from bothends.relay.page_fetcher import Fetcher
+from bothends.relay.page_fetcher import PageFetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.postgresql.relay_connection import RelayExecutor
 from bothends.stores.steps import Result, Sql
@@ -45,7 +45,7 @@ def fill(rig: Rig, rows: int, body: int = 100) -> None:
 
 def test_a_full_page_costs_two_statements(pg: Rig, statements: Counter[str]) -> None:
     """What goes by the clock is done once here."""
-    pg.haste.setattr("bothends.relay.retries._WORK_S", NEVER_S)
+    pg.haste.setattr("bothends.relay.retries._SURVEY_INTERVAL_S", NEVER_S)
     rows = 40_000
     pg.broker.create_topic("big", 8)
     fill(pg, rows)
@@ -141,7 +141,7 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
 ) -> None:
     """The renewal, and a look at workers' heartbeats. What has a slower clock of its own is done once here."""
     rig: Rig = request.getfixturevalue(source)
-    for name in ("lease._ROTATE_S", "table_source._TOUCH_S", "wal.source.WATCH_S", "wal.source.BUDGET_S"):
+    for name in ("lease._ROTATE_S", "table_source._STORE_IDLE_CURSORS_S", "wal.source.WATCH_S", "wal.source.BUDGET_S"):
         rig.haste.setattr(f"bothends.relay.{name}", NEVER_S)
     rig.haste.setattr("bothends.relay.wal.reader.STORE_IDLE_S", NEVER_S)
     write_manifests_every(rig.haste, NEVER_S)
@@ -158,11 +158,11 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
 
 def test_a_poll_that_finds_nothing_is_one_statement(pg: Rig, sent: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     polls: list[int] = []
-    plain = Fetcher.next
-    monkeypatch.setattr(Fetcher, "next", lambda self: (polls.append(len(sent)), plain(self))[1])
-    pg.haste.setattr("bothends.relay.table_source._TOUCH_S", NEVER_S)
+    plain = PageFetcher.next_page
+    monkeypatch.setattr(PageFetcher, "next_page", lambda self: (polls.append(len(sent)), plain(self))[1])
+    pg.haste.setattr("bothends.relay.table_source._STORE_IDLE_CURSORS_S", NEVER_S)
     write_manifests_every(pg.haste, NEVER_S)
-    pg.haste.setattr("bothends.relay.retries._WORK_S", 0.001)
+    pg.haste.setattr("bothends.relay.retries._SURVEY_INTERVAL_S", 0.001)
     relay = pg.start(renew_s=NEVER_S / 4)
     pg.until(lambda: len(polls) > 20)
     relay.stop()

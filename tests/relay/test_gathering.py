@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bothends.core.linger import GATHER_S, Gathering
+from bothends.core.linger import LINGER_S, Linger
 from tests.relay.conftest import Rig
 
 PAGE_S = 0.001
@@ -12,18 +12,18 @@ PAGE_S = 0.001
 
 def pages_of_a_stream(per_s: int, seconds: int = 10, page_max: int = 2000) -> list[int]:
     """Returns the sizes of the pages, if events come whatever the relay does."""
-    gathering, now_s, sent, pages = Gathering(page_max), 0.0, 0, []
+    linger, now_s, sent, pages = Linger(page_max), 0.0, 0, []
     while now_s < seconds:
         if events := min(page_max, int(now_s * per_s) - sent):
-            gathering.sent(events, now_s)
+            linger.record_page(events, now_s)
             pages.append(events)
             sent += events
-        now_s = max(now_s + PAGE_S, gathering.until_s)
+        now_s = max(now_s + PAGE_S, linger.until_s)
     return pages
 
 
 def test_a_steady_stream_has_one_page_for_each_pause() -> None:
-    assert len(pages_of_a_stream(500)) < 1.2 * 10 / GATHER_S
+    assert len(pages_of_a_stream(500)) < 1.2 * 10 / LINGER_S
 
 
 def test_a_trickle_does_not_wait() -> None:
@@ -37,20 +37,20 @@ def test_a_backlog_does_not_wait(page_max: int) -> None:
 
 @pytest.mark.parametrize("callers", [1, 4])
 def test_callers_that_wait_for_each_answer_keep_their_rate(callers: int) -> None:
-    gathering, now_s, answered = Gathering(2000), 0.0, 0
+    linger, now_s, answered = Linger(2000), 0.0, 0
     while now_s < 60:
-        gathering.sent(callers, now_s)
-        now_s, answered = max(now_s + 0.005, gathering.until_s), answered + 1
+        linger.record_page(callers, now_s)
+        now_s, answered = max(now_s + 0.005, linger.until_s), answered + 1
     assert answered > 0.95 * 60 / 0.005
 
 
 def test_the_pauses_end_with_the_stream() -> None:
-    gathering = Gathering(2000)
+    linger = Linger(2000)
     for number in range(1000):
-        gathering.sent(1, number / 500)
-    assert gathering.until_s > 2
-    gathering.sent(1, 5.0)
-    assert gathering.until_s < 5
+        linger.record_page(1, number / 500)
+    assert linger.until_s > 2
+    linger.record_page(1, 5.0)
+    assert linger.until_s < 5
 
 
 @pytest.mark.parametrize(("is_database", "pages"), [(True, range(20, 70)), (False, range(90, 201))])

@@ -318,8 +318,9 @@ def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_to
         send(publisher, batch, records)
 
     monkeypatch.setattr(KafkaPublisher, "send", send_after_the_failure)
-    monkeypatch.setattr("bothends.relay.lease.ASK_S", HANG_S)  # else a slow machine would find the topics by its silence
-    monkeypatch.setattr("bothends.relay.pipeline._REPORTS_S", 0.5)
+    # Else a slow machine would find the topics by its silence.
+    monkeypatch.setattr("bothends.relay.lease.BROKER_TIMEOUT_S", HANG_S)
+    monkeypatch.setattr("bothends.relay.pipeline._LAST_REPORTS_WAIT_S", 0.5)
     with psycopg.connect(store.url, autocommit=True) as connection, connection.transaction():
         for n, topic in enumerate(["no such name", f"{topic_prefix}missing", kafka.topic]):
             connection.execute(INSERT, [f"event {n}", topic, b"key", b"%d" % n])

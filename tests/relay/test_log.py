@@ -291,7 +291,7 @@ def test_a_connection_that_ends_while_lanes_are_claimed_wakes_nobody(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """What is at its end is readable for ever: the relay turned round and round until it gave the claim up."""
-    turns, plain = Counter[float](), WalSource.wait
+    turns, plain = Counter[float](), WalSource.wait_for_events
 
     def wait(self: WalSource, wake_up: Any, until: float) -> bool:
         if self.phase is Phase.CLAIMING:
@@ -299,8 +299,8 @@ def test_a_connection_that_ends_while_lanes_are_claimed_wakes_nobody(
         return plain(self, wake_up, until)
 
     senders = "from pg_stat_activity where backend_type = 'walsender' and datname = current_database()"
-    monkeypatch.setattr(WalSource, "wait", wait)
-    monkeypatch.setattr(WalSource, "_claim", lambda self, now: None)  # others keep their lanes
+    monkeypatch.setattr(WalSource, "wait_for_events", wait)
+    monkeypatch.setattr(WalSource, "_start_stream_if_ready", lambda self, now: None)  # others keep their lanes
     pg_log.start()
     pg_log.until(lambda: turns)
     pg_log.until(lambda: pg_log.sql(f"select pg_terminate_backend(pid) {senders}"))
@@ -565,13 +565,14 @@ def test_what_a_slot_does_not_show_is_polled_before_it_is_read() -> None:
     fetcher = SimpleNamespace(lanes=EVERY_LANE, caught_up=True, streams=[Stream(EVERY_LANE, 5, "7:9:7")])
     log = WalSource.__new__(WalSource)
     log._pipeline = SimpleNamespace(fetcher=fetcher)  # type: ignore[assignment]
-    log._messages = False
-    log.phase, log._seam = Phase.CLAIMING, Snapshot.parse("8:8:")  # 7 had committed, by the log, when the slot was made
-    assert not log.holding
+    log._reads_messages = False
+    log.phase = Phase.CLAIMING
+    log._slot_snapshot = Snapshot.parse("8:8:")  # 7 had committed, by the log, when the slot was made
+    assert not log.is_polling_suspended
     fetcher.streams = [Stream(EVERY_LANE, 5, "9:9:")]
-    assert log.holding
+    assert log.is_polling_suspended
     fetcher.caught_up = False
-    assert not log.holding
+    assert not log.is_polling_suspended
 
 
 PUBLICATION = "bothends_outbox"

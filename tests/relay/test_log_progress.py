@@ -24,11 +24,11 @@ def test_a_marker_of_an_earlier_stream_is_not_taken_for_this_one_s(pg_log: Rig, 
     rig.broker.create_topic("t", 1)
     writer = rig.store.connect(name="writer")
     bodies = [b"%d" % n for n in range(100)]
-    started, streams = WalSource._started, list[object]()
+    started, streams = WalSource._poll_stream_start, list[object]()
 
     def add_before(log: WalSource, now: float) -> None:
-        if log._reading not in streams:
-            streams.append(log._reading)
+        if log._reader not in streams:
+            streams.append(log._reader)
             if len(streams) == 2:
                 for body in bodies:  # polling is over, the marker is not yet there
                     writer.begin()
@@ -40,7 +40,7 @@ def test_a_marker_of_an_earlier_stream_is_not_taken_for_this_one_s(pg_log: Rig, 
         if len(streams) == 2 and record.value == b"15":
             rig.broker.silent.set()
 
-    monkeypatch.setattr(WalSource, "_started", add_before)
+    monkeypatch.setattr(WalSource, "_poll_stream_start", add_before)
     rig.broker.judge = stall
     running = reading(rig, batch_max=10, in_flight_max=2)
     end_sender(rig)

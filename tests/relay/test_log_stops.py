@@ -25,7 +25,7 @@ def test_a_slot_that_waits_for_a_transaction_is_given_up(pg_log, source, caplog)
 
 def test_a_slot_that_gets_ready_during_the_stop_is_on_record(pg_log, monkeypatch):
     """Relays that poll would not keep it to the budget otherwise."""
-    monkeypatch.setattr(WalSource, "_created", lambda source, now: source._connection.answer())
+    monkeypatch.setattr(WalSource, "_poll_slot_creation", lambda source, now: source._connection.answer())
     running = pg_log.start()
     pg_log.until(lambda: [name for name, pid in slots(pg_log) if pid is None])
     running.stop()

@@ -31,10 +31,10 @@ def row(seq: int, key: bytes, flag: int = 0) -> tuple[Any, ...]:
 def test_batches_are_settled_together() -> None:
     pipe, settled = pipeline()
     for seq in range(5):
-        batch = pipe._sorted("stream", [row(seq, b"%d" % seq, BLOCKED if seq in (2, 3) else 0)])
+        batch = pipe._triage_rows("stream", [row(seq, b"%d" % seq, BLOCKED if seq in (2, 3) else 0)])
         batch.segments = [(1, seq, "1:1:")]
         batch.done = True
         pipe.window.append(batch)
-    while pipe.collect(0):
+    while pipe.collect_reports(0):
         pass
     assert [[hold.seq for hold in holds] for holds in settled] == [[2, 3]]

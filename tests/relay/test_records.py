@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends.codecs.cloudevents import pack_attributes, pack_headers
-from bothends.relay.records import judged, outgoing
+from bothends.relay.records import outgoing, with_read_errors
 from tests.events.wire import to_headers
 
 texts = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs")), min_size=1, max_size=20)
@@ -81,15 +81,15 @@ def test_caches_are_bounded() -> None:
     from bothends.relay import records
 
     outgoing([row("i", f"source {n}", f"type {n}", None, None, n + 1, {}, []) for n in range(3000)])
-    assert len(records._sources) <= records._CACHED_MAX
-    assert len(records._types) <= records._CACHED_MAX
+    assert len(records._source_headers) <= records._CACHED_MAX
+    assert len(records._type_headers) <= records._CACHED_MAX
 
 
 def test_rows_that_cannot_be_read_are_told_apart() -> None:
     good = row("1", "s", "t", b"k", None, 1, {}, [])
     broken = [*row("2", "s", "t", b"k", None, 1, {}, [])]
     broken[12] = "{no json"
-    found = judged([good, tuple(broken), good])
+    found = with_read_errors([good, tuple(broken), good])
     assert [row[3] for row, _ in found] == [b"1", b"2", b"1"]
     assert [bool(error) for _, error in found] == [False, True, False]
     assert "ValidationError" in found[1][1] or "DecodeError" in found[1][1]

@@ -256,7 +256,7 @@ def test_a_relay_that_is_fenced_again_and_again_pauses_longer_each_time(sqlite: 
     pauses: list[float] = []
     terms: list[object] = []
     relay = Relay(sqlite.store, sqlite.broker, observe=terms.append, hooks=relay_hooks)
-    monkeypatch.setattr(relay, "_run_lease", fenced)
+    monkeypatch.setattr(relay, "_register_and_publish", fenced)
     relay.run(Stop())
     assert len(terms) == 7, "the first time it registers again at once"
     assert pauses == sorted(pauses)

@@ -179,13 +179,13 @@ def test_a_topic_that_is_back_is_looked_through_to_its_end(rig: Rig, waiting: in
 
 def test_a_broker_that_is_away_costs_no_turns(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """With records on their way too: the relay turned 45,000 times a second, on a processor of its own."""
-    turns, plain = Counter[int](), RelayLease._turn
+    turns, plain = Counter[int](), RelayLease._do_iteration
 
     def turn(self: RelayLease, *arguments: Any, **options: Any) -> None:
         turns[self._breaker.failures] += 1
         plain(self, *arguments, **options)
 
-    monkeypatch.setattr(RelayLease, "_turn", turn)
+    monkeypatch.setattr(RelayLease, "_do_iteration", turn)
     rig.haste.setattr("bothends.core.backoff._PAUSES", Backoff(0.1, 0.1))
     rig.broker.create_topic("t", 1)
     relay = rig.start(silence_s=0.2, renew_s=0.25)

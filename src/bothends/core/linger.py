@@ -1,4 +1,4 @@
-"""Decides whether a relay lets events gather before it fetches the next page.
+"""Decides whether a relay lingers: pauses before it fetches the next page, so that more events gather in it.
 
 Where a database is the broker, each page costs it a transaction that waits for the disk, whatever its size. So a relay that
 keeps up with a steady stream, event by event, takes more from that database than the events' own transactions.
@@ -11,49 +11,55 @@ from __future__ import annotations
 
 import math
 
-__all__ = ["GATHER_S", "Gathering"]
+__all__ = ["LINGER_S", "Linger"]
 
-GATHER_S = 0.02
-"""Seconds from one page to the next while events gather."""
-_PAGES_PER_S = 1.5 / GATHER_S
-"""Pages from which on a pause saves enough of them."""
-_LARGE = 100
-"""Events of a page that has paid for its transaction. More may wait behind it."""
-_WINDOW_S, _WINDOW_MAX_S = 0.15, 5.0
-"""Seconds between decisions. The time without pauses doubles whenever they have slowed the stream."""
-_KEPT_SHARE = 0.7
+LINGER_S = 0.02
+"""Seconds from one page to the next while the relay lingers."""
+_PAGES_PER_S_MIN = 1.5 / LINGER_S
+"""Pages a second from which on lingering saves enough of them."""
+_LARGE_PAGE_EVENTS = 100
+"""A page with this many events is worth its transaction, and no pause follows it: more events may wait."""
+_WINDOW_S = 0.15
+"""Seconds between decisions."""
+_WINDOW_MAX_S = 5.0
+"""Longest time without pauses before the next decision. That time doubles whenever they have slowed the stream."""
+_RATE_SHARE_MIN = 0.7
 """Share of the rate without pauses that must be left."""
 
 
-class Gathering:
-    """Learns from the pages that were sent. Times are seconds of one monotonic clock."""
+class Linger:
+    """Decides from the rate of sent pages how long to linger. Times are seconds of one monotonic clock."""
 
     def __init__(self, page_max: int) -> None:
         self.until_s = -math.inf
         """No page should be fetched before this."""
-        self._large = min(_LARGE, page_max)
-        self._free_per_s: float | None = None
+        self._large_page_events = min(_LARGE_PAGE_EVENTS, page_max)
+        self._baseline_per_s: float | None = None
         """Events a second before the pauses began. None while there are no pauses."""
-        self._free_s = _WINDOW_S
-        self._since_s = -math.inf
+        self._baseline_window_s = _WINDOW_S
+        self._window_start_s = -math.inf
         self._pages = 0
         self._events = 0
 
-    def sent(self, events: int, now_s: float) -> None:
-        self._pages, self._events = self._pages + 1, self._events + events
-        if (seconds := now_s - self._since_s) >= (self._free_s if self._free_per_s is None else _WINDOW_S):
-            self._decide(self._pages / seconds, self._events / seconds)
-            self._since_s = now_s
+    def record_page(self, events: int, now_s: float) -> None:
+        self._pages += 1
+        self._events += events
+        if (seconds := now_s - self._window_start_s) >= (
+            self._baseline_window_s if self._baseline_per_s is None else _WINDOW_S
+        ):
+            self._start_or_stop_lingering(self._pages / seconds, self._events / seconds)
+            self._window_start_s = now_s
             self._pages = 0
             self._events = 0
-        if self._free_per_s is not None and events < self._large:
-            self.until_s = now_s + GATHER_S
+        if self._baseline_per_s is not None and events < self._large_page_events:
+            self.until_s = now_s + LINGER_S
 
-    def _decide(self, pages_per_s: float, per_s: float) -> None:
-        if self._free_per_s is None:
-            if pages_per_s >= _PAGES_PER_S:
-                self._free_per_s = per_s
-        elif per_s >= _KEPT_SHARE * self._free_per_s:
-            self._free_s = _WINDOW_S
+    def _start_or_stop_lingering(self, pages_per_s: float, events_per_s: float) -> None:
+        if self._baseline_per_s is None:
+            if pages_per_s >= _PAGES_PER_S_MIN:
+                self._baseline_per_s = events_per_s
+        elif events_per_s >= _RATE_SHARE_MIN * self._baseline_per_s:
+            self._baseline_window_s = _WINDOW_S
         else:
-            self._free_per_s, self._free_s = None, min(2 * self._free_s, _WINDOW_MAX_S)
+            self._baseline_per_s = None
+            self._baseline_window_s = min(2 * self._baseline_window_s, _WINDOW_MAX_S)

@@ -10,7 +10,7 @@ from functools import partial
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
-from bothends.relay.broker_receipts import Receipts
+from bothends.relay.broker_receipts import BrokerReceipts
 from bothends.relay.events import BrokerPaused, Fenced, Observe, StoreLost
 from bothends.relay.hooks import RelayHooks
 from bothends.relay.lease import MakeHooks, RelayLease
@@ -32,14 +32,14 @@ __all__ = ["Relay", "RelaySettings"]
 
 _log = logs.get("relay")
 
-_AGAIN = Backoff(0.05, 2.0)
+_FAILURE_BACKOFF = Backoff(0.05, 2.0)
 
 
 class Relay:
     """Publishes one outbox to one broker. Any number of relays, on any machines, can share an outbox.
 
     ``observe`` is called in the relay's thread with the records of ``relay/events.py``; it must not block.
-    ``hooks`` makes those of each registration; ``wiring.relay_hooks`` gives a relay its features.
+    ``hooks`` makes the hooks for each registration; ``wiring.relay_hooks`` gives a relay its features.
     """
 
     def __init__(
@@ -58,63 +58,64 @@ class Relay:
         self._name = name
         self._observe = observe
         self._settings = settings or RelaySettings()
-        self._receipts = Receipts(store, broker)
+        self._receipts = BrokerReceipts(store, broker)
         self._refusals = Refusals(store, OUTBOX, name, "a relay")
-        self._former: int | None = None
+        self._previous_id: int | None = None
+        """The id of this relay's last registration, unless that has ended in good order."""
         self._has_registered = False
         self.loop_count = 0
         """Grows as long as the relay's thread is not stuck."""
 
-    def _turned(self) -> None:
+    def _count_iteration(self) -> None:
         self.loop_count += 1
 
     def run(self, stop: threading.Event, ready: threading.Event | None = None, *, stop_timeout_s: float = 20.0) -> None:
         """Publishes until ``stop`` is set, then waits at most ``stop_timeout_s`` seconds for the broker to confirm what
-        was sent. Sets ``ready`` when this relay holds a lease for the first time.
+        was sent. Sets ``ready`` when this relay has a lease for the first time.
 
         Raises ConfigError if the database records another broker for this outbox, or its tables do not fit. Outages of the
         database or the broker don't end the relay: it tries again until they are over.
         """
         wake_up = WakeUp(database_of(self._store.url, self._store.schema), self._settings.runtime_dir)
         try:
-            self._terms(stop, stop_timeout_s, wake_up, ready)
+            self._publish_until_stopped(stop, stop_timeout_s, wake_up, ready)
         except Exception as error:
             note_stop(self._store, OUTBOX, error)
             raise
         finally:
             wake_up.close()
 
-    def _terms(
+    def _publish_until_stopped(
         self, stop: threading.Event, stop_timeout_s: float, wake_up: WakeUp, ready: threading.Event | None = None
     ) -> None:
         """Publishes under one registration after the other, with a pause after each failure."""
         failures = 0
         while not stop.is_set():
-            self._turned()
+            self._count_iteration()
             began = time.monotonic()
             problem: Exception | None = None
             try:
-                self._run_lease(stop, stop_timeout_s, wake_up, ready or threading.Event())
+                self._register_and_publish(stop, stop_timeout_s, wake_up, ready or threading.Event())
                 continue
             except FencedOff:
                 _log.warning(
                     "relay_fenced",
-                    relay=self._former,
+                    relay=self._previous_id,
                     effect="its lease ran out, so other relays took over its lanes; it registers again",
                 )
-                self._observe(Fenced(self._former or 0))
+                self._observe(Fenced(self._previous_id or 0))
             except Exception as error:
                 if not isinstance(error, StoreUnavailable | PublishError) and fault_of(error) is None:
                     raise
                 problem = error
-            failures = 1 if time.monotonic() - began > 2 * _AGAIN.cap_s else failures + 1
+            failures = 1 if time.monotonic() - began > 2 * _FAILURE_BACKOFF.cap_s else failures + 1
             if problem is not None:
-                self._pause(stop, problem, failures)
+                self._back_off_after_outage(stop, problem, failures)
             elif failures > 1:  # fenced: registers again at once, but waits if that happens repeatedly
-                stop.wait(_AGAIN.after(failures - 1, random.random()))
+                stop.wait(_FAILURE_BACKOFF.after(failures - 1, random.random()))
 
-    def _pause(self, stop: threading.Event, problem: Exception, failures: int) -> None:
-        pause_s = _AGAIN.after(failures, random.random())
+    def _back_off_after_outage(self, stop: threading.Event, problem: Exception, failures: int) -> None:
+        pause_s = _FAILURE_BACKOFF.after(failures, random.random())
         self._refusals.failed(self._broker.url if isinstance(problem, PublishError) else self._store.url, problem)
         if isinstance(problem, PublishError):
             self._observe(BrokerPaused(problem.reason, failures))
@@ -122,7 +123,9 @@ class Relay:
             self._observe(StoreLost(type(problem).__name__, pause_s))
         stop.wait(pause_s)
 
-    def _run_lease(self, stop: threading.Event, stop_timeout_s: float, wake_up: WakeUp, ready: threading.Event) -> None:
+    def _register_and_publish(
+        self, stop: threading.Event, stop_timeout_s: float, wake_up: WakeUp, ready: threading.Event
+    ) -> None:
         """Registers, and publishes until ``stop`` is set or the registration is lost."""
         steps = self._store.relay
         connection = self._store.connect(name=f"bothends {self._name}", factory=steps.connection_factory)
@@ -131,8 +134,8 @@ class Relay:
         lease: RelayLease | None = None
         try:
             self._check_tables(connection)
-            self._check_identity(steps, connection)
-            self._check_broker(steps, connection)
+            self._rewind_cursors_if_restored(steps, connection)
+            self._check_broker_identity(steps, connection)
             run(clear_stops(self._store.admin, OUTBOX), connection)
             lease = RelayLease(
                 self._store,
@@ -143,18 +146,18 @@ class Relay:
                 self._name,
                 wake_up,
                 self._observe,
-                self._former,
+                self._previous_id,
                 replicate,
                 self._receipts,
                 self._refusals,
-                self._restores(steps.executor(connection)),
+                self._load_restores(steps.executor(connection)),
                 self._make_hooks,
             )
-            self._former = lease.me
+            self._previous_id = lease.me
             self._has_registered = True
             outages.back(self._store.url, self._name)
-            lease.serve(stop, ready, stop_timeout_s, self._turned)
-            self._former = None
+            lease.serve(stop, ready, stop_timeout_s, self._count_iteration)
+            self._previous_id = None
         except BaseException:
             if lease is not None:
                 lease.abandon()
@@ -165,8 +168,8 @@ class Relay:
     def _check_tables(self, connection: Connection) -> None:
         schema.need(self._store, connection=connection)
 
-    def _check_identity(self, steps: RelaySteps, connection: Connection) -> None:
-        """Makes the cursors fit if they were stored elsewhere: before a failover, an upgrade or a restore."""
+    def _rewind_cursors_if_restored(self, steps: RelaySteps, connection: Connection) -> None:
+        """Rewinds the cursors if another server has stored them: the one before a failover, an upgrade or a restore."""
         identity = run(steps.leases.identity(), connection)
         if run(steps.leases.is_current(identity), steps.executor(connection)):
             return
@@ -178,13 +181,14 @@ class Relay:
         finally:
             connection.rollback()
 
-    def _restores(self, executor: Executor) -> list[Restore]:
+    def _load_restores(self, executor: Executor) -> list[Restore]:
         """Returns the latest restores. Only the operator's ``adopt`` tells of a restored SQLite file or disk."""
         if self._settings.adopt and not self._has_registered:
             run(restores.note_if_quiet(self._store.admin), executor)
         return run(restores.recorded(self._store.admin), executor)
 
-    def _check_broker(self, steps: RelaySteps, connection: Connection) -> None:
+    def _check_broker_identity(self, steps: RelaySteps, connection: Connection) -> None:
+        """Records the broker of this outbox. Raises ConfigError if another one is on record, unless ``adopt`` is set."""
         mine = broker_stamp(self._broker.url, self._broker.cluster_id())
         outages.back(self._broker.url, self._name)
         recorded = run(steps.leases.stamp(BROKER, mine), steps.executor(connection))

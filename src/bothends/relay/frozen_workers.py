@@ -13,11 +13,11 @@ from bothends.stores.steps import Run
 from bothends.stores.troubles import OUTBOX, Trouble
 from bothends.telemetry import logs
 
-__all__ = ["FrozenWorkers"]
+__all__ = ["FrozenWorkerWatch"]
 
 _log = logs.get("relay")
 
-_REFUSED_S = 300.0
+_PAUSE_AFTER_REFUSAL_S = 300.0
 """Seconds until the next try after the database has refused."""
 _WARNING = Trouble(
     "workers_not_watched",
@@ -26,35 +26,37 @@ _WARNING = Trouble(
 )
 
 
-class FrozenWorkers:
+class FrozenWorkerWatch:
     """Watches the heartbeats of workers' sessions over one connection, in the relay's thread."""
 
     def __init__(self, sessions: SessionSteps, texts: SqlTexts, run: Run, lease_s: float) -> None:
-        self._sessions, self._run, self._watch = sessions, run, SessionWatch(lease_s)
+        self._sessions = sessions
+        self._run = run
+        self._session_watch = SessionWatch(lease_s)
         self._texts = texts
-        self._try_at = 0.0
+        self._next_try_at = 0.0
 
-    def tick(self, now: float) -> None:
-        """Looks once. Raises the driver's error in an outage, but not if rights are missing: publishing needs none here."""
-        if now < self._try_at:
+    def end_frozen_sessions(self, now: float) -> None:
+        """Raises the driver's error in an outage, but only warns if rights are missing: publishing does not need them."""
+        if now < self._next_try_at:
             return
         try:
-            ended = self._run(self._sessions.end_frozen(self._watch, time.monotonic))
+            ended = self._run(self._sessions.end_frozen(self._session_watch, time.monotonic))
         except Exception as error:
             if fault_of(error) is not StoreFault.OTHER:
                 raise
-            self._try_at = now + _REFUSED_S
+            self._next_try_at = now + _PAUSE_AFTER_REFUSAL_S
             _log.warning(
                 "workers_not_watched", error=error, effect="this relay publishes, but ends no frozen worker", do=_WARNING.fix
             )
-            self._warn()
+            self._store_warning()
             return
         if ended:
             _log.warning("frozen_worker_ended", effect="its transaction was rolled back")
 
-    def _warn(self) -> None:
+    def _store_warning(self) -> None:
         try:
-            self._run(warnings.note(self._texts, OUTBOX, _WARNING, _REFUSED_S + 30))
+            self._run(warnings.note(self._texts, OUTBOX, _WARNING, _PAUSE_AFTER_REFUSAL_S + 30))
         except Exception as error:
             if fault_of(error) is not StoreFault.OTHER:
                 raise

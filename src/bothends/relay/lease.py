@@ -1,4 +1,7 @@
-"""Runs a relay for as long as its registration in the database lasts. Then ``Relay`` makes a new object."""
+"""Runs a relay's main loop under one lease: renews it, shares the lanes with other relays, and reacts to failures.
+
+When the lease is lost, ``Relay`` registers again and makes a new ``RelayLease``.
+"""
 
 from __future__ import annotations
 
@@ -12,19 +15,19 @@ from typing import TYPE_CHECKING
 
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Breaker
-from bothends.core.linger import Gathering
+from bothends.core.linger import Linger
 from bothends.core.relay_rules import fair_share, lanes_of, mask_of, surplus
 from bothends.errors import Blame, PublishError
 from bothends.relay.batches import NOT_SENT, RowBatch
-from bothends.relay.broker_receipts import Receipts
+from bothends.relay.broker_receipts import BrokerReceipts
 from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
-from bothends.relay.frozen_workers import FrozenWorkers
+from bothends.relay.frozen_workers import FrozenWorkerWatch
 from bothends.relay.hooks import RelayHooks
 from bothends.relay.pipeline import FencedOff, Pipeline
 from bothends.relay.records import LANE, TOPIC
-from bothends.relay.retries import ASK_S, Retries
+from bothends.relay.retries import BROKER_TIMEOUT_S, Retries
 from bothends.relay.settings import RelaySettings
-from bothends.relay.table_source import Polling
+from bothends.relay.table_source import TableSource
 from bothends.stores import Store
 from bothends.stores.common.leases import Survey
 from bothends.stores.connection import is_pooled
@@ -48,13 +51,13 @@ _log = logs.get("relay")
 
 _ROTATE_S = 2.0
 _REPORT_WAIT_S = 0.005
-_GRAIN_S = 0.001
+_WAIT_MIN_S = 0.001
 """Clients can only wait for whole milliseconds, so an event that is due sooner than that counts as due."""
 _SILENCE_TOPICS_MAX = 20
 
 
 class RelayLease:
-    """Publishes under one registration. ``former`` is this relay's last one, which ends now. ``replicate`` connects to the
+    """Publishes under one registration. ``former`` is the id of the previous one, which ends now. ``replicate`` connects to the
     database's log; it is None for polling."""
 
     def __init__(
@@ -69,7 +72,7 @@ class RelayLease:
         observe: Observe,
         former: int | None,
         replicate: Callable[[], Replication] | None,
-        receipts: Receipts,
+        receipts: BrokerReceipts,
         refusals: Refusals,
         restores: Sequence[Restore],
         make_hooks: MakeHooks,
@@ -81,148 +84,159 @@ class RelayLease:
         self._settings = settings
         self._wake_up = wake_up
         self._observe = observe
-        self._breaker, self._gathering = Breaker(), Gathering(settings.batch_max)
-        self._gathers = isinstance(broker, GivesReceipts)
+        self._breaker = Breaker()
+        self._linger = Linger(settings.batch_max)
+        self._may_linger = isinstance(broker, GivesReceipts)
         """Whether the broker is a database server. The clients of others batch by themselves, or a page costs them little."""
-        self.me = run(
-            steps.leases.register(
-                name=name,
-                pid=os.getpid(),
-                host=socket.gethostname()[:255],
-                lease_s=settings.lease_s,
-                former=former,
-                process=this_process(),
-                wants=settings.source,
-                source="poll" if replicate is None else "standby",
-            ),
-            executor,
-        )
-        self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, self._renew_if_due, receipts)
+        self.me = self._register(former, source="poll" if replicate is None else "standby")
+        renew = self._renew_lease_if_due
+        self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, renew, receipts)
         self._receipts = receipts
         self._refusals = refusals
         self._run = self._pipeline.run
         self._pipeline.restores = restores
         self._retries = Retries(self._pipeline, observe)
-        self._frozen = FrozenWorkers(store.sessions, store.admin, self._run, settings.lease_s)
+        self._frozen_workers = FrozenWorkerWatch(store.sessions, store.admin, self._run, settings.lease_s)
         self._pipeline.hooks = make_hooks(store, self._pipeline)
-        self._source: Polling = Polling(self._pipeline)
+        self._source = TableSource(self._pipeline)
         if replicate is not None:
             from bothends.relay.wal.source import WalSource
 
             self._source = WalSource(self._pipeline, replicate, observe, pooled=is_pooled(executor))
-        self._watch_leftover: Callable[[float], None] = lambda now: None
+        self._watch_unused_slot: Callable[[float], None] = lambda now: None
         if steps.dialect.has_log and settings.source != "wal":
-            from bothends.relay.wal.source import Leftover
+            from bothends.relay.wal.source import UnusedSlotWatch
 
-            self._watch_leftover = Leftover(steps, self._run, settings.wal_budget_mb).watch
+            self._watch_unused_slot = UnusedSlotWatch(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
         self._renewed_at = time.monotonic()
-        self._stored_as = ""
+        self._stored_source = ""
         """The source that the last renewal has stored."""
-        self._tick_at = 0.0
-        self._rotate_at = time.monotonic() + _ROTATE_S
-        self._leaving = 0
-        self._leaving_with: list[RowBatch] = []
+        self._next_renewal_at = 0.0
+        self._next_rotation_at = time.monotonic() + _ROTATE_S
+        self._leaving_lanes = 0
+        self._leaving_batches: list[RowBatch] = []
         observe(Registered(self.me))
+
+    def _register(self, former: int | None, *, source: str) -> int:
+        """Registers this relay in the database, and returns its id."""
+        steps = self._steps.leases.register(
+            name=self._name,
+            pid=os.getpid(),
+            host=socket.gethostname()[:255],
+            lease_s=self._settings.lease_s,
+            former=former,
+            process=this_process(),
+            wants=self._settings.source,
+            source=source,
+        )
+        return run(steps, self._executor)
 
     # The loop
 
-    def serve(self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float, turned: Callable[[], None]) -> None:
+    def serve(
+        self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float, count_iteration: Callable[[], None]
+    ) -> None:
         """Does what ``Relay.run`` says. Raises FencedOff when the lease is lost, and errors of the database's driver."""
         deadline: float | None = None
         while True:
             now = time.monotonic()
-            if now >= self._tick_at:
-                self._tick(now)
+            if now >= self._next_renewal_at:
+                self._renew_lease_and_rebalance(now)
                 ready.set()
-                turned()
+                count_iteration()
             if stop.is_set():
                 deadline = now + stop_timeout_s if deadline is None else deadline
-                drained = not self._pipeline.window and not self._retries.sent
-                if drained or now >= deadline or (self._breaker.open and not self._pipeline.pending()):
-                    self._end(drained)
+                drained = not self._pipeline.window and not self._retries.rows_in_flight
+                if drained or now >= deadline or (self._breaker.open and not self._pipeline.pending_count()):
+                    self._stop_and_deregister(drained)
                     return
-            self._turn(now, stopping=stop.is_set())
+            self._do_iteration(now, stopping=stop.is_set())
 
-    def _turn(self, now: float, *, stopping: bool) -> None:
-        settled = self._pipeline.collect(0)
+    def _do_iteration(self, now: float, *, stopping: bool) -> None:
+        settled = self._pipeline.collect_reports(0)
         if self._pipeline.failure is not None:
-            self._recover()
-        self._report()
+            self._recover_from_publish_failure()
+        self._report_published()
         if self._breaker.open:
-            self._source.turn(now, broker_away=True)
-            self._probe_broker(now)
-            self._pause(now, stopping)
+            self._source.advance_phase(now, broker_away=True)
+            self._resume_if_broker_answers(now)
+            self._wait_for_work(now, stopping)
             return
         if stopping:
-            self._retries.answers()
+            self._retries.collect_probe_answers()
         else:
-            self._retries.turn()
-        if self._retries.trouble is None:
-            self._watch_silence(now)
-        if self._retries.trouble is not None:
-            self._broker_failed(self._retries.trouble)
+            self._retries.do_due_work()
+        if self._retries.broker_error is None:
+            self._diagnose_silent_publisher(now)
+        if self._retries.broker_error is not None:
+            self._pause_for_broker_failure(self._retries.broker_error)
             return
         more = False
         if not stopping:
-            self._source.turn(now, broker_away=False)
+            self._source.advance_phase(now, broker_away=False)
             if self._pipeline.hooks.do_due_work(now):
-                self._source.notify()
-            if self._pipeline.room and now >= self._gathering.until_s:
+                self._source.request_fetch()
+            if self._pipeline.has_room and now >= self._linger.until_s:
                 if time.monotonic() - self._renewed_at > self._settings.lease_s / 2:
-                    self._tick(time.monotonic())  # this process was frozen, so another relay may have its lanes
-                more = self._fetch(now)
+                    # This process was frozen, so another relay may have its lanes.
+                    self._renew_lease_and_rebalance(time.monotonic())
+                more = self._fetch_and_send_page(now)
         if not more and not settled:
-            self._pause(now, stopping)
+            self._wait_for_work(now, stopping)
 
-    def _fetch(self, now: float) -> bool:
+    def _fetch_and_send_page(self, now: float) -> bool:
         window = self._pipeline.window
         before = len(window)
-        more = self._source.fetch(now)
-        if self._gathers and len(window) > before and window[-1].rows:
-            self._gathering.sent(len(window[-1].rows), now)
+        more = self._source.fetch_and_send_page(now)
+        if self._may_linger and len(window) > before and window[-1].rows:
+            self._linger.record_page(len(window[-1].rows), now)
         return more
 
-    def _pause(self, now: float, stopping: bool) -> None:
+    def _wait_for_work(self, now: float, stopping: bool) -> None:
         """Waits until the broker reports, an event is due, a notification comes, or the lease has to be renewed."""
-        until = self._breaker.probe_at if self._breaker.open else self._tick_at if stopping else self._source.next_at
-        until = min(self._tick_at, until)
+        until = self._next_renewal_at
+        if self._breaker.open:
+            until = min(until, self._breaker.probe_at)
+        elif not stopping:
+            until = min(until, self._source.next_fetch_at)
         left = max(0.0, until - time.monotonic())
-        if self._pipeline.again or self._pipeline.full:  # waits for room in the publisher
+        if self._pipeline.log_pages_to_resend or self._pipeline.publisher_is_full:  # waits for room in the publisher
             left = max(left, _REPORT_WAIT_S)
-        elif self._pipeline.fresh and self._pipeline.collect(_GRAIN_S):
+        elif self._pipeline.sent_since_last_wait and self._pipeline.collect_reports(_WAIT_MIN_S):
             return
-        if (gathers_s := self._gathering.until_s - time.monotonic()) > 0:
-            if self._wake_up.wait(gathers_s):
-                self._source.notify()
+        if (linger_s := self._linger.until_s - time.monotonic()) > 0:
+            if self._wake_up.wait(linger_s):
+                self._source.request_fetch()
             return
-        if not stopping and not self._breaker.open and self._source.wait(self._wake_up, self._tick_at):
+        if not stopping and not self._breaker.open and self._source.wait_for_events(self._wake_up, self._next_renewal_at):
             return
-        if self._pipeline.window or self._retries.sent:
-            if self._pipeline.pending() and not self._pipeline.failure:
-                if not self._pipeline.room or stopping:
+        if self._pipeline.window or self._retries.rows_in_flight:
+            if self._pipeline.pending_count() and not self._pipeline.failure:
+                if not self._pipeline.has_room or stopping:
                     left = _REPORT_WAIT_S
-                self._pipeline.collect(min(left, _REPORT_WAIT_S))
+                self._pipeline.collect_reports(min(left, _REPORT_WAIT_S))
             else:
                 self._wake_up.wait(0.001)
             if self._wake_up.was_notified():
-                self._source.notify()
+                self._source.request_fetch()
             return
         if self._wake_up.wait(min(left, self._settings.renew_s)) and not self._breaker.open:
-            self._source.notify()
+            self._source.request_fetch()
 
-    def _report(self) -> None:
-        if self._pipeline.published:
-            records, self._pipeline.published = self._pipeline.published, 0
+    def _report_published(self) -> None:
+        if self._pipeline.published_count:
+            records = self._pipeline.published_count
+            self._pipeline.published_count = 0
             self._refusals.succeeded()
-            self._observe(Published(records, tuple(self._pipeline.topics.items())))
-            self._pipeline.topics.clear()
+            self._observe(Published(records, tuple(self._pipeline.published_by_topic.items())))
+            self._pipeline.published_by_topic.clear()
 
-    def _end(self, drained: bool) -> None:
-        self._report()
+    def _stop_and_deregister(self, drained: bool) -> None:
+        self._report_published()
         self._retries.abandon()
-        self._source.end()
+        self._source.stop()
         self._pipeline.close(0.5)
-        self._run(self._receipts.tick(last=True))
+        self._run(self._receipts.store_latest(last=True))
         self._run(self._steps.leases.leave(self.me))
         self._observe(Stopped(self.me, drained))
 
@@ -234,39 +248,44 @@ class RelayLease:
 
     # Lease and lanes
 
-    def _tick(self, now: float) -> None:
-        self._source.tick(now)
-        stored_as = self._stored_as
-        survey = self._renew(now)
-        self._tick_at = now + self._settings.renew_s
-        self._run(self._receipts.tick())
-        self._source.others = survey.others
-        self._retries.expects = survey.has_aside
+    def _renew_lease_and_rebalance(self, now: float) -> None:
+        """Renews the lease, does the periodic upkeep, and takes or gives up lanes until this relay has its fair share."""
+        self._source.before_renewal(now)
+        stored_source = self._stored_source
+        survey = self._renew_lease(now)
+        self._next_renewal_at = now + self._settings.renew_s
+        self._run(self._receipts.store_latest())
+        self._source.other_relays = survey.others
+        self._retries.may_have_work = survey.has_aside
         # The survey has counted this relay as it was before the renewal.
-        shares = None if self._end_dead_relays(survey.others) or stored_as != self._stored_as else survey.shares
-        self._frozen.tick(now)
-        self._watch_leftover(now)
+        shares = None if self._deregister_dead_relays(survey.others) or stored_source != self._stored_source else survey.shares
+        self._frozen_workers.end_frozen_sessions(now)
+        self._watch_unused_slot(now)
         stands_by = self._source.name == "standby"
         live, free = shares or self._run(self._steps.leases.expire())
-        if self._source.all_lanes:
+        if self._source.needs_all_lanes:
             live = 1
-        mine = self._pipeline.fetcher.lanes
-        if free and not stands_by and mine.bit_count() < fair_share(live) and not self._leaving:
-            self._take(fair_share(live) - mine.bit_count())
-        elif not self._leaving:
-            self._leaving = mine if stands_by else surplus(mine, live)
-            self._leaving_with = list(self._pipeline.window)
-            self._pipeline.fetcher.leave(self._leaving)
-        alone = any(self._leaving >> row[LANE] & 1 for row in self._retries.sent)
-        if self._leaving and not alone and not any(batch in self._pipeline.window for batch in self._leaving_with):
-            self._give_up()
-        if now >= self._rotate_at:
-            self._rotate_at = now + _ROTATE_S
+        own_lanes = self._pipeline.fetcher.lanes
+        if free and not stands_by and own_lanes.bit_count() < fair_share(live) and not self._leaving_lanes:
+            self._take_lanes(fair_share(live) - own_lanes.bit_count())
+        elif not self._leaving_lanes:
+            self._leaving_lanes = own_lanes if stands_by else surplus(own_lanes, live)
+            self._leaving_batches = list(self._pipeline.window)
+            self._pipeline.fetcher.remove_lanes(self._leaving_lanes)
+        has_probe_in_flight = any(self._leaving_lanes >> row[LANE] & 1 for row in self._retries.rows_in_flight)
+        if (
+            self._leaving_lanes
+            and not has_probe_in_flight
+            and not any(batch in self._pipeline.window for batch in self._leaving_batches)
+        ):
+            self._give_up_leaving_lanes()
+        if now >= self._next_rotation_at:
+            self._next_rotation_at = now + _ROTATE_S
             self._run(self._steps.rows.free())
 
-    def _renew(self, now: float) -> Survey:
+    def _renew_lease(self, now: float) -> Survey:
         settings = self._settings
-        unavailable = self._pipeline.unavailable
+        unavailable = self._pipeline.unavailable_topics
         detail = (
             self._breaker.reason
             if self._breaker.open
@@ -285,20 +304,21 @@ class RelayLease:
                 detail=detail[:500],
                 wants=settings.source,
                 source=self._source.name,
-                reason=self._source.reason,
+                reason=self._source.fallback_reason,
             )
         )
         if survey is None:
             raise FencedOff
-        self._renewed_at, self._stored_as = now, self._source.name
+        self._renewed_at = now
+        self._stored_source = self._source.name
         return survey
 
-    def _renew_if_due(self) -> None:
-        """Renews the lease if that is due. Must be called in every wait between two ticks."""
+    def _renew_lease_if_due(self) -> None:
+        """Must be called in every wait outside the main loop, so that the lease does not run out."""
         if (now := time.monotonic()) >= self._renewed_at + self._settings.renew_s:
-            self._renew(now)
+            self._renew_lease(now)
 
-    def _end_dead_relays(self, others: Sequence[tuple[int, str]]) -> bool:
+    def _deregister_dead_relays(self, others: Sequence[tuple[int, str]]) -> bool:
         """Frees the lanes of relays whose process on this host is gone, before their leases run out. Returns whether there
         were any."""
         dead = [other for other, process in others if lives(process) is False]
@@ -306,40 +326,40 @@ class RelayLease:
             self._run(self._steps.leases.leave(other))
         return bool(dead)
 
-    def _take(self, wanted: int) -> None:
+    def _take_lanes(self, wanted: int) -> None:
         taken = self._run(self._steps.leases.take(self.me, wanted))
         if not taken:
             return
         mask = mask_of(taken)
-        self._pipeline.fetcher.gain(self._run(self._steps.leases.cursors(mask)))
-        self._pipeline.blocked.lanes |= mask
-        self._pipeline.blocked.forget()
+        self._pipeline.fetcher.add_lanes(self._run(self._steps.leases.cursors(mask)))
+        self._pipeline.blocked_keys.lanes |= mask
+        self._pipeline.blocked_keys.clear_cache()
         self._pipeline.hooks.on_lanes_gained()
-        self._retries.gain()
-        self._source.notify()
+        self._retries.on_lanes_gained()
+        self._source.request_fetch()
         self._observe(LanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
-    def _give_up(self) -> None:
+    def _give_up_leaving_lanes(self) -> None:
         self._pipeline.hooks.before_settling()
-        self._run(self._steps.leases.give_up(self.me, list(lanes_of(self._leaving))))
-        self._retries.forget()
-        self._leaving = 0
-        self._leaving_with = []
+        self._run(self._steps.leases.give_up(self.me, list(lanes_of(self._leaving_lanes))))
+        self._retries.reset_cached_work()
+        self._leaving_lanes = 0
+        self._leaving_batches = []
         self._observe(LanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
     # Failures
 
-    def _recover(self) -> None:
+    def _recover_from_publish_failure(self) -> None:
         _log.debug("relay_recovers", relay=self.me)
         unreported = dict.fromkeys(row[TOPIC] for batch in self._pipeline.window if not batch.done for row in batch.rows)
         failure = self._pipeline.failure
-        unavailable = self._pipeline.unavailable
+        unavailable = self._pipeline.unavailable_topics
         causes = self._pipeline.recover()
-        self._retries.forget()
+        self._retries.reset_cached_work()
         if not causes:
             # The cause is in a report that still waited for another record. Unless its topic is found, this happens again.
-            self._ask_about([topic for topic in unreported if topic not in unavailable])
-            if self._retries.trouble is None and unavailable.keys().isdisjoint(unreported):
+            self._check_topics([topic for topic in unreported if topic not in unavailable])
+            if self._retries.broker_error is None and unavailable.keys().isdisjoint(unreported):
                 _log.warning(
                     "publish_failed",
                     relay=self.me,
@@ -349,43 +369,43 @@ class RelayLease:
                 )
         for topic, error in causes.items():
             if error.blame is Blame.TOPIC:
-                self._retries.topic_failed(topic, error)
+                self._retries.mark_topic_unavailable(topic, error)
             elif error.blame is not Blame.MESSAGE:
-                self._broker_failed(error)
-        self._source.notify()
+                self._pause_for_broker_failure(error)
+        self._source.request_fetch()
 
-    def _broker_failed(self, error: PublishError) -> None:
-        self._retries.trouble = None
+    def _pause_for_broker_failure(self, error: PublishError) -> None:
+        self._retries.broker_error = None
         self._refusals.failed(self._broker.url, error)
         if error.lasts:  # the broker answers each probe, so the pauses would not grow
             self._breaker.failures = max(self._breaker.failures, self._refusals.count - 1)
         self._breaker.fail(time.monotonic(), random.random(), f"{error.reason}: {error}"[:500])
         self._observe(BrokerPaused(error.reason, self._breaker.failures))
 
-    def _probe_broker(self, now: float) -> None:
+    def _resume_if_broker_answers(self, now: float) -> None:
         if not self._breaker.due(now):
             return
         try:
-            self._broker.ping(ASK_S)
+            self._broker.ping(BROKER_TIMEOUT_S)
         except PublishError as error:
-            self._broker_failed(error)
+            self._pause_for_broker_failure(error)
             return
         outages.back(self._broker.url, self._name)
         self._breaker.close()
-        self._pipeline.last_report = time.monotonic()
-        self._source.notify()
+        self._pipeline.last_report_at = time.monotonic()
+        self._source.request_fetch()
         self._observe(BrokerResumed())
 
-    def _watch_silence(self, now: float) -> None:
+    def _diagnose_silent_publisher(self, now: float) -> None:
         """Finds out why the publisher confirms nothing: because of the broker, a topic, or the publisher itself."""
         pipeline = self._pipeline
-        silent_s = now - pipeline.last_report
-        if not pipeline.pending() or silent_s < min(ASK_S, self._settings.silence_s):
+        silent_s = now - pipeline.last_report_at
+        if not pipeline.pending_count() or silent_s < min(BROKER_TIMEOUT_S, self._settings.silence_s):
             return
         try:
-            self._broker.ping(ASK_S)
+            self._broker.ping(BROKER_TIMEOUT_S)
         except PublishError as error:
-            self._retries.trouble = error
+            self._retries.broker_error = error
             return
         if silent_s >= self._settings.silence_s:
             pipeline.failure = PublishError(
@@ -395,16 +415,16 @@ class RelayLease:
             )
             return
         waiting = next((batch.rows for batch in pipeline.window if not batch.done), [])
-        if away := self._ask_about(list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]):
+        if away := self._check_topics(list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]):
             pipeline.failure = PublishError(str(away), blame=Blame.TOPIC, reason=NOT_SENT)
 
-    def _ask_about(self, topics: list[str]) -> PublishError | None:
+    def _check_topics(self, topics: list[str]) -> PublishError | None:
         """Marks the unavailable ones of these topics, and returns the last one's error. Stops if the broker is away."""
         away = None
         for topic in topics:
-            self._renew_if_due()
-            error = self._retries.ask(topic)
-            if self._retries.trouble is not None:
+            self._renew_lease_if_due()
+            error = self._retries.check_topic(topic)
+            if self._retries.broker_error is not None:
                 break
             away = error or away
         return away

@@ -17,15 +17,15 @@ from bothends.core.backoff import Breaker
 from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Cursor, Segment, newest
 from bothends.errors import Blame, PublishError
-from bothends.relay.batches import NOT_SENT, RowBatch, rejected, too_large, walk
-from bothends.relay.broker_receipts import Receipts
+from bothends.relay.batches import NOT_SENT, RowBatch, rejected_rows, too_large_error, triage_failed_batches
+from bothends.relay.broker_receipts import BrokerReceipts
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.page_fetcher import Blocked, Fetcher
-from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, judged, outgoing
-from bothends.relay.restored_events import marked
-from bothends.relay.schema_ids import Registering
-from bothends.relay.settings import Policies, RelaySettings
-from bothends.relay.spans import Traced
+from bothends.relay.page_fetcher import BlockedKeys, PageFetcher
+from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, outgoing, with_read_errors
+from bothends.relay.restored_events import mark_restored
+from bothends.relay.schema_ids import SchemaIdPublisher
+from bothends.relay.settings import PublishPolicies, RelaySettings
+from bothends.relay.spans import TracedPublisher
 from bothends.stores.contract import AdminSteps, RelaySteps
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Executor, Steps, begin, run
@@ -42,7 +42,7 @@ WINDOW_BYTES = 32 * 1024 * 1024
 """Bytes of bodies in flight from which on no further page is sent."""
 SMALL_PAGES_MAX = 256
 """Most pages in flight, as long as all of them together have no more rows than one full page."""
-_REPORTS_S = 2.0
+_LAST_REPORTS_WAIT_S = 2.0
 
 
 class FencedOff(Exception):
@@ -50,7 +50,10 @@ class FencedOff(Exception):
 
 
 class Pipeline:
-    """Has the batches in flight of one relay. ``renew`` renews the lease if that is due, and is called in every wait."""
+    """Sends one relay's batches and settles them: records in the database that their rows are published, held or delayed.
+
+    ``renew_lease`` renews the lease if that is due, and is called in every wait.
+    """
 
     def __init__(
         self,
@@ -61,8 +64,8 @@ class Pipeline:
         broker: Broker,
         settings: RelaySettings,
         name: str,
-        renew: Callable[[], None],
-        receipts: Receipts | None = None,
+        renew_lease: Callable[[], None],
+        receipts: BrokerReceipts | None = None,
     ) -> None:
         self.me = me
         self.steps = steps
@@ -71,53 +74,55 @@ class Pipeline:
         self.name = name
         self._admin = admin
         self._executor = executor
-        self._renew = renew
+        self._renew_lease = renew_lease
         self._receipts = receipts
         self._publisher: Publisher | None = None
-        self._number = 0
-        self.fetcher = Fetcher(steps, executor, settings)
-        self.policies = Policies(steps.leases, self.run, settings)
+        self._last_batch_number = 0
+        self.fetcher = PageFetcher(steps, executor, settings)
+        self.policies = PublishPolicies(steps.leases, self.run, settings)
         self.hooks = RelayHooks()
         self.restores: Sequence[Restore] = ()
         """The latest restores of this database, whose waiting events are marked."""
-        self.alone: Callable[[], list[Row]] = list
+        self.rows_sent_alone: Callable[[], list[Row]] = list
         """Returns the rows that ``Retries`` has in flight."""
         self.window: deque[RowBatch] = deque()
-        self.unavailable: dict[str, Breaker] = {}
+        self.unavailable_topics: dict[str, Breaker] = {}
         """Unavailable topics. Their rows are held without an attempt to publish them."""
-        self.blocked = Blocked(steps, self.run)
-        self.delayed_soon = False
+        self.blocked_keys = BlockedKeys(steps, self.run)
+        self.has_new_delayed_rows = False
         """Whether rows were moved to ``delayed`` since ``Retries`` last looked there."""
-        self._known: dict[int, bool] = {}
+        self._known_outcomes: dict[int, bool] = {}
         """Rows above the stored cursor with a known outcome (True: confirmed, False: held), from a window that failed."""
-        self.last_report = time.monotonic()
+        self.last_report_at = time.monotonic()
         self.failure: PublishError | None = None
-        self.published = 0
+        self.published_count = 0
         """Number of records confirmed and recorded since the relay last reported them."""
-        self.topics: Counter[str] = Counter()
-        self.again: deque[LogPage] = deque()
+        self.published_by_topic: Counter[str] = Counter()
+        self.log_pages_to_resend: deque[LogPage] = deque()
         """Pages of the log whose batches failed. They must be sent again before any later page."""
-        self.log_position, self.log_published = 0, 0
-        """The position up to which the log is done, and the number of records confirmed since that position was stored."""
+        self.log_position = 0
+        """The position up to which the log is done."""
+        self.log_published_count = 0
+        """The number of records confirmed since the position was last stored."""
         self.log_cursor: Cursor | None = None
         """The newest cursor that reading the log has passed. It is still to be stored."""
-        self.full = False
+        self.publisher_is_full = False
         """Whether the publisher had no room, and has reported nothing since then."""
-        self.fresh = False
+        self.sent_since_last_wait = False
         """Whether records were sent since the last wait for reports."""
 
     def run(self, steps: Steps[T]) -> T:
         return run(steps, self._executor)
 
-    def fenced(self, steps: Steps[bool]) -> None:
-        """Runs steps that do nothing, and return False, if this relay's registration has ended. Then raises FencedOff."""
-        self._keep_receipt()
+    def run_fenced(self, steps: Steps[bool]) -> None:
+        """Runs fenced steps: if this relay's registration has ended they change nothing, and this raises FencedOff."""
+        self._store_broker_receipt()
         self.hooks.before_settling()
         if not self.run(steps):
             raise FencedOff
 
     def begin_fenced(self, steps: Steps[bool]) -> Callable[[], None]:
-        """Sends such steps ahead. Returns a function that waits for them, and may raise FencedOff."""
+        """Sends fenced steps without waiting. Returns a function that waits for them, and may raise FencedOff."""
         answer = begin(steps, self._executor)
 
         def wait() -> None:
@@ -126,73 +131,76 @@ class Pipeline:
 
         return wait
 
-    def _keep_receipt(self) -> None:
+    def _store_broker_receipt(self) -> None:
         if self._receipts is not None:
-            self.run(self._receipts.before_settling())
+            self.run(self._receipts.store_before_settling())
 
     def new_publisher(self, name: str) -> Publisher:
         publisher = self.broker.publisher(name)
         registry = self.settings.registry
         if registry is not None:
-            publisher = Registering(publisher, registry, self._renew)
-        return publisher if (spans := traces.active()) is None else Traced(publisher, spans, self.broker.url)
+            publisher = SchemaIdPublisher(publisher, registry, self._renew_lease)
+        return publisher if (spans := traces.active()) is None else TracedPublisher(publisher, spans, self.broker.url)
 
     # Fetching and sending
 
     @property
-    def room(self) -> bool:
-        if self.full and self.pending():  # with nothing pending no report comes: only another try shows whether there is room
+    def has_room(self) -> bool:
+        # With nothing pending no report comes: only another try shows whether there is room.
+        if self.publisher_is_full and self.pending_count():
             return False
         if len(self.window) >= self.settings.in_flight_max and (
             len(self.window) >= SMALL_PAGES_MAX or sum([len(b.rows) for b in self.window]) > self.settings.batch_max
         ):
             return False
-        return sum([b.size for b in self.window]) < WINDOW_BYTES
+        return sum([b.body_bytes for b in self.window]) < WINDOW_BYTES
 
-    def fetch(self) -> bool:
+    def fetch_and_send_page(self) -> bool:
         """Fetches and sends one page of the table. Returns whether more rows may be there already."""
-        found = self.fetcher.next()
+        found = self.fetcher.next_page()
         if found is None:
             return False
         page, more = found
         if not page.rows:
             return more
-        batch = self._sorted("stream", page.rows)
-        batch.read = page.rows
+        batch = self._triage_rows("stream", page.rows)
+        batch.fetched_rows = page.rows
         batch.segments = [(stream.lanes, stream.hwm, stream.snapshot) for stream in page.streams if stream.target is None]
         if more:
-            self.fetcher.ask()
+            self.fetcher.prefetch_page()
         if not self.send(batch):
-            self.fetcher.undo()
+            self.fetcher.undo_last_page()
         return more
 
-    def of_log(self, page: LogPage) -> RowBatch:
-        batch = self._sorted("log", page.rows)
-        batch.page = page
-        batch.read = page.rows
+    def make_log_batch(self, page: LogPage) -> RowBatch:
+        batch = self._triage_rows("log", page.rows)
+        batch.log_page = page
+        batch.fetched_rows = page.rows
         return batch
 
-    def back_to_polling(self) -> None:
+    def reset_to_table(self) -> None:
         """Goes back to reading the table, from the stored cursors on. Batches in flight stay in flight."""
-        self.again.clear()
-        self.fetcher.reload()
+        self.log_pages_to_resend.clear()
+        self.fetcher.reload_cursors()
 
-    def copying(self) -> set[tuple[str, bytes]]:
+    def keys_about_to_be_held(self) -> set[tuple[str, bytes]]:
         """Returns the keys of rows that a batch in flight will move to ``held``. These rows are not in that table yet."""
-        return set().union(*[batch.blocked for batch in self.window])
+        return set().union(*[batch.blocked_keys for batch in self.window])
 
-    def _sorted(self, kind: Literal["stream", "log"], rows: list[Row]) -> RowBatch:
+    def _triage_rows(self, kind: Literal["stream", "log"], rows: list[Row]) -> RowBatch:
         """Makes a batch of new rows. Decides which of them are sent, and which are held, delayed or already done."""
-        batch = RowBatch(kind, self.blocked.mark(rows))
-        copying = self.copying()
-        if not (self.unavailable or self._known or copying or any([row[FLAG] for row in batch.rows])):
+        batch = RowBatch(kind, self.blocked_keys.flag_blocked_rows(rows))
+        keys_about_to_be_held = self.keys_about_to_be_held()
+        if not (
+            self.unavailable_topics or self._known_outcomes or keys_about_to_be_held or any([row[FLAG] for row in batch.rows])
+        ):
             return batch
         send: list[Row] = []
         for row in batch.rows:
             key = (row[TOPIC], row[KEY])
-            if row[SEQ] in self._known:
-                batch.forget.append(row[SEQ])
-                batch.confirmed += self._known[row[SEQ]]
+            if row[SEQ] in self._known_outcomes:
+                batch.known_seqs.append(row[SEQ])
+                batch.known_confirmed_count += self._known_outcomes[row[SEQ]]
             elif row[FLAG] == UNREADABLE:
                 batch.hold(
                     row,
@@ -201,12 +209,12 @@ class Pipeline:
                     error="a message in the log with the prefix of bothends, but not an event",
                 )
             elif row[FLAG] == TOO_LARGE:
-                batch.give_up(row, self.policies.of(row), "too_large", str(too_large()))
+                batch.hold_as_dead(row, self.policies.for_row(row), "too_large", str(too_large_error()))
             elif row[FLAG] == DELAYED:  # before the cases that hold a row, which loses the time at which it is due
-                batch.delays.append(row[SEQ])
-            elif row[TOPIC] in self.unavailable:
+                batch.delayed_seqs.append(row[SEQ])
+            elif row[TOPIC] in self.unavailable_topics:
                 batch.hold(row, "unavailable")
-            elif row[FLAG] == BLOCKED or key in copying or key in batch.blocked:
+            elif row[FLAG] == BLOCKED or key in keys_about_to_be_held or key in batch.blocked_keys:
                 batch.hold(row, "behind")
             else:
                 send.append(row)
@@ -215,53 +223,53 @@ class Pipeline:
 
     def rows_in_flight(self) -> list[Row]:
         """Returns the rows that were sent, and that the hooks have not been given as confirmed."""
-        return [*self.alone(), *(row for batch in self.window if not batch.kept for row in batch.rows)]
+        return [*self.rows_sent_alone(), *(row for batch in self.window if not batch.given_to_hooks for row in batch.rows)]
 
-    def records(self, rows: Sequence[Row]) -> Checked:
+    def make_records(self, rows: Sequence[Row]) -> Checked:
         """Makes the records that are sent next. Raises ValueError as ``outgoing`` does."""
         rows = self.hooks.before_sending(rows)
         if self.restores:
-            rows = self.run(marked(self._admin, self.restores, rows))
+            rows = self.run(mark_restored(self._admin, self.restores, rows))
         return outgoing(rows)
 
     def send(self, batch: RowBatch) -> bool:
         """Gives one batch to the publisher. Returns False, and does nothing, if it has no room."""
         try:
-            records = self.records(batch.rows)
+            records = self.make_records(batch.rows)
         except ValueError:
-            self._take_out_unreadable(batch)
-            records = self.records(batch.rows)
+            self._remove_unreadable_rows(batch)
+            records = self.make_records(batch.rows)
         if records:
             if self._publisher is None:
                 self._publisher = self.new_publisher(self.name)
-                self._number = 0
+                self._last_batch_number = 0
             if not self._publisher.pending():
-                self.last_report = time.monotonic()
+                self.last_report_at = time.monotonic()
             try:
-                self._publisher.send(self._number + 1, records)
-                self.fresh = True
+                self._publisher.send(self._last_batch_number + 1, records)
+                self.sent_since_last_wait = True
             except PublishError as error:
                 if error.reason == "full":
-                    self.full = True
+                    self.publisher_is_full = True
                     return False
                 batch.failures = dict.fromkeys(range(len(records)), error)
                 self.failure = error
-            self._number = batch.number = self._number + 1
+            self._last_batch_number = batch.number = self._last_batch_number + 1
         batch.done = not records or bool(batch.failures)
         self.window.append(batch)
         return True
 
-    def _take_out_unreadable(self, batch: RowBatch) -> None:
+    def _remove_unreadable_rows(self, batch: RowBatch) -> None:
         """Takes out rows that cannot be read; they are dead. Later rows of their keys go to ``held``, or stay there."""
         good: list[Row] = []
-        for row, error in judged(batch.rows):
+        for row, error in with_read_errors(batch.rows):
             if error and batch.kind == "held":
-                self.fenced(self.steps.held.suspect(self.me, [row[SEQ]], "unreadable", error))  # it is sent alone next
+                self.run_fenced(self.steps.held.suspect(self.me, [row[SEQ]], "unreadable", error))  # it is sent alone next
                 if row[KEY] is not None:
-                    batch.blocked.add((row[TOPIC], row[KEY]))
+                    batch.blocked_keys.add((row[TOPIC], row[KEY]))
             elif error:
-                batch.give_up(row, self.policies.of(row), "unreadable", error)
-            elif (row[TOPIC], row[KEY]) not in batch.blocked:
+                batch.hold_as_dead(row, self.policies.for_row(row), "unreadable", error)
+            elif (row[TOPIC], row[KEY]) not in batch.blocked_keys:
                 good.append(row)
             elif batch.kind != "held":
                 batch.hold(row, "behind")
@@ -269,24 +277,24 @@ class Pipeline:
 
     # Confirming and settling
 
-    def pending(self) -> int:
+    def pending_count(self) -> int:
         return self._publisher.pending() if self._publisher is not None else 0
 
-    def collect(self, timeout_s: float) -> bool:
+    def collect_reports(self, timeout_s: float) -> bool:
         """Reads the publisher's reports, and records finished batches in order. Returns whether it has recorded any."""
         if self._publisher is not None:
-            self.fresh = self.fresh and not timeout_s
-            self._note(self._publisher.poll(timeout_s))
+            self.sent_since_last_wait = self.sent_since_last_wait and not timeout_s
+            self._apply_publisher_reports(self._publisher.poll(timeout_s))
             self.failure = self.failure or self._publisher.broken()
         if self.failure is not None:
             return False
-        return self._settle()
+        return self._settle_finished_batches()
 
-    def _note(self, reports: Sequence[BatchReport]) -> None:
+    def _apply_publisher_reports(self, reports: Sequence[BatchReport]) -> None:
         if not reports:
             return
-        self.last_report = time.monotonic()
-        self.full = False
+        self.last_report_at = time.monotonic()
+        self.publisher_is_full = False
         waiting = {batch.number: batch for batch in self.window if not batch.done}
         for report in reports:
             batch = waiting[report.batch]
@@ -295,139 +303,152 @@ class Pipeline:
                 batch.failures = report.failures
                 self.failure = self.failure or next(iter(report.failures.values()))
 
-    def _settle(self) -> bool:
-        """Batches of the table that are to be kept take two calls, so that nothing waits for their insert."""
+    def _settle_finished_batches(self) -> bool:
+        """Settles the confirmed batches at the front of the window. Returns whether it has done anything.
+
+        A batch of the table that the hooks store takes two calls, so that nothing waits for their insert.
+        """
         ready: list[RowBatch] = []
-        while self.window and self.window[0].done and not self.window[0].failures and not self._to_keep(self.window[0]):
+        while (
+            self.window and self.window[0].done and not self.window[0].failures and not self._is_due_for_hooks(self.window[0])
+        ):
             if ready and (self.window[0].kind != ready[0].kind or ready[0].kind in ("held", "delayed")):
                 break
             ready.append(self.window.popleft())
         if ready:
             self.settle(ready)
-        to_keep = list(takewhile(self._to_keep, self.window))
-        for batch in to_keep:
-            self._keep(batch)
-        if to_keep:
+        due_for_hooks = list(takewhile(self._is_due_for_hooks, self.window))
+        for batch in due_for_hooks:
+            self._pass_confirmed_to_hooks(batch)
+        if due_for_hooks:
             self.hooks.begin_storing()
-        return bool(ready or to_keep)
+        return bool(ready or due_for_hooks)
 
-    def _to_keep(self, batch: RowBatch) -> bool:
-        return self.hooks.stores_confirmed and batch.kind == "stream" and batch.done and not batch.failures and not batch.kept
+    def _is_due_for_hooks(self, batch: RowBatch) -> bool:
+        return (
+            self.hooks.stores_confirmed
+            and batch.kind == "stream"
+            and batch.done
+            and not batch.failures
+            and not batch.given_to_hooks
+        )
 
-    def _keep(self, batch: RowBatch) -> None:
-        if not batch.kept:
-            batch.kept = True
+    def _pass_confirmed_to_hooks(self, batch: RowBatch) -> None:
+        if not batch.given_to_hooks:
+            batch.given_to_hooks = True
             self.hooks.on_confirmed(batch.rows)
 
     def settle(self, ready: Sequence[RowBatch]) -> None:
         """Records that batches of one kind are done: their rows are published, held or delayed."""
         for batch in ready:
-            self._keep(batch)
+            self._pass_confirmed_to_hooks(batch)
         if ready[0].kind == "stream":
-            self._settle_streams(ready)
+            self._settle_table_batches(ready)
         elif ready[0].kind == "log":
-            self._settle_log(ready)
+            self._settle_log_batches(ready)
         else:
             for batch in ready:
-                self._settle_aside(batch)
+                self._settle_held_or_delayed_batch(batch)
         for batch in ready:
-            self.count(batch.rows)
-            if batch.confirmed:
-                self.count([row for row in batch.read if self._known.get(row[SEQ])])
-            for seq in batch.forget:
-                self._known.pop(seq, None)
+            self.count_by_topic(batch.rows)
+            if batch.known_confirmed_count:
+                self.count_by_topic([row for row in batch.fetched_rows if self._known_outcomes.get(row[SEQ])])
+            for seq in batch.known_seqs:
+                self._known_outcomes.pop(seq, None)
             if batch.blocked_lanes:
-                self.blocked.lanes |= batch.blocked_lanes
-                self.blocked.forget()
-            self.delayed_soon = self.delayed_soon or bool(batch.delays)
-            self.published += len(batch.rows) + batch.confirmed
+                self.blocked_keys.lanes |= batch.blocked_lanes
+                self.blocked_keys.clear_cache()
+            self.has_new_delayed_rows = self.has_new_delayed_rows or bool(batch.delayed_seqs)
+            self.published_count += len(batch.rows) + batch.known_confirmed_count
 
-    def count(self, published: Sequence[Row]) -> None:
+    def count_by_topic(self, published: Sequence[Row]) -> None:
         if self.settings.count_topics:
-            self.topics.update([row[TOPIC] for row in published])
+            self.published_by_topic.update([row[TOPIC] for row in published])
 
-    def _settle_streams(self, ready: Sequence[RowBatch]) -> None:
+    def _settle_table_batches(self, ready: Sequence[RowBatch]) -> None:
         segments: list[Segment] = []
         for batch in ready:
             # The last segment has the page's count and rows. A page within a large late transaction has no segments.
             done = [Segment(*cursor, 0) for cursor in batch.segments]
             if done:
-                done[-1] = done[-1]._replace(published=len(batch.rows) + batch.confirmed, pages=(batch.read,))
+                done[-1] = done[-1]._replace(
+                    published=len(batch.rows) + batch.known_confirmed_count, pages=(batch.fetched_rows,)
+                )
             segments += done
         holds = [hold for batch in ready for hold in batch.holds]
-        delays = [seq for batch in ready for seq in batch.delays]
+        delays = [seq for batch in ready for seq in batch.delayed_seqs]
         if segments or holds or delays:
-            self.fenced(self.steps.rows.settle(self.me, newest(segments), holds, delays))
+            self.run_fenced(self.steps.rows.settle(self.me, newest(segments), holds, delays))
 
-    def _settle_log(self, ready: Sequence[RowBatch]) -> None:
-        """Notes finished pages of the log in memory; ``Log`` stores the position later."""
-        self._keep_receipt()
+    def _settle_log_batches(self, ready: Sequence[RowBatch]) -> None:
+        """Notes finished pages of the log in memory; ``WalReader`` stores the position later."""
+        self._store_broker_receipt()
         holds = [hold for batch in ready for hold in batch.holds]
-        delays = [seq for batch in ready for seq in batch.delays]
+        delays = [seq for batch in ready for seq in batch.delayed_seqs]
         if holds or delays:
-            rows = {row[SEQ]: row for batch in ready for row in batch.read}
-            self.fenced(
+            rows = {row[SEQ]: row for batch in ready for row in batch.fetched_rows}
+            self.run_fenced(
                 self.steps.log(messages=False).keep(
                     self.me, [(hold, rows[hold.seq]) for hold in holds], [rows[seq] for seq in delays]
                 )
             )
         for batch in ready:
-            self.log_published += len(batch.rows) + batch.confirmed
-            if batch.page is not None:
-                self.log_position = max(self.log_position, batch.page.position)
-                self.log_cursor = batch.page.cursor or self.log_cursor
+            self.log_published_count += len(batch.rows) + batch.known_confirmed_count
+            if batch.log_page is not None:
+                self.log_position = max(self.log_position, batch.log_page.position)
+                self.log_cursor = batch.log_page.cursor or self.log_cursor
 
-    def _settle_aside(self, batch: RowBatch) -> None:
+    def _settle_held_or_delayed_batch(self, batch: RowBatch) -> None:
         seqs = [row[SEQ] for row in batch.rows]
         if batch.kind == "held" and seqs:
-            self.fenced(self.steps.held.release(self.me, seqs))
+            self.run_fenced(self.steps.held.release(self.me, seqs))
         elif batch.kind == "delayed" and (seqs or batch.holds):
-            self.fenced(self.steps.held.delayed_done(self.me, seqs, batch.holds))
+            self.run_fenced(self.steps.held.delayed_done(self.me, seqs, batch.holds))
 
-    def touch(self) -> None:
+    def store_idle_cursors(self) -> None:
         """Stores the cursors although nothing was published, so that finished child tables can be truncated."""
         segments = [Segment(s.lanes, s.hwm, s.snapshot, 0) for s in self.fetcher.streams if s.target is None]
         if not self.window and segments:
-            self.fenced(self.steps.rows.settle(self.me, segments, [], []))
+            self.run_fenced(self.steps.rows.settle(self.me, segments, [], []))
 
     # Failures
 
     def recover(self) -> dict[str, PublishError]:
-        """Recovers from a failure: closes the publisher, keeps the outcomes that are known, holds rejected rows, and goes
+        """Recovers from a failure: closes the publisher, remembers the known outcomes, holds rejected rows, and goes
         back to the stored cursors. Returns the first cause of each topic, or under "" an error that is no record's."""
-        deadline = time.monotonic() + _REPORTS_S
+        deadline = time.monotonic() + _LAST_REPORTS_WAIT_S
         while self._publisher is not None and self._publisher.pending() and time.monotonic() < deadline:
-            self._note(self._publisher.poll(0.05))
-            self._renew()
+            self._apply_publisher_reports(self._publisher.poll(0.05))
+            self._renew_lease()
             # A client that a record has broken reports that first, and only afterwards which record it was.
-            if self._publisher.broken() is not None and self._causes():
+            if self._publisher.broken() is not None and self._find_first_error_per_topic():
                 break
         last = (self._publisher.broken() if self._publisher is not None else None) or self.failure
         self.abandon()
-        self._renew()
+        self._renew_lease()
         self.failure = None
-        while self._settle():
+        while self._settle_finished_batches():
             pass
-        causes = self._causes()
-        unavailable = {*self.unavailable, *(topic for topic, error in causes.items() if error.blame is Blame.TOPIC)}
+        causes = self._find_first_error_per_topic()
+        unavailable = {*self.unavailable_topics, *(topic for topic, error in causes.items() if error.blame is Blame.TOPIC)}
         for batch in self.window:
             if batch.done and batch.kind in ("held", "delayed"):
-                self._walk_aside(batch)
+                self._recover_held_or_delayed_batch(batch)
             elif batch.done:  # now, since a later row of their key may be held, and published before they are read again
                 self.hooks.on_confirmed([row for index, row in enumerate(batch.rows) if index not in batch.failures])
         for kind in ("stream", "log"):
-            kept, known = walk([batch for batch in self.window if batch.kind == kind], unavailable)
-            if kept.holds:
-                self.settle([kept])
-            self._known |= known
-        self.again.extendleft(reversed([b.page for b in self.window if b.page is not None]))
+            to_hold, outcomes = triage_failed_batches([batch for batch in self.window if batch.kind == kind], unavailable)
+            if to_hold.holds:
+                self.settle([to_hold])
+            self._known_outcomes |= outcomes
+        self.log_pages_to_resend.extendleft(reversed([b.log_page for b in self.window if b.log_page is not None]))
         self.window.clear()
-        self.fetcher.reload()
+        self.fetcher.reload_cursors()
         if not causes and last is not None and last.reason != NOT_SENT:
             causes[""] = last
         return causes
 
-    def _causes(self) -> dict[str, PublishError]:
+    def _find_first_error_per_topic(self) -> dict[str, PublishError]:
         """Returns the first failure of each topic. Skips records that only failed because another one did."""
         first: dict[str, PublishError] = {}
         for batch in self.window:
@@ -436,9 +457,9 @@ class Pipeline:
                     first.setdefault(batch.rows[index][TOPIC], error)
         return first
 
-    def _walk_aside(self, batch: RowBatch) -> None:
+    def _recover_held_or_delayed_batch(self, batch: RowBatch) -> None:
         """Settles the confirmed rows of held or delayed events, and marks the rejected ones to be sent alone."""
-        refused = rejected(batch)
+        refused = rejected_rows(batch)
         batch.rows = [row for index, row in enumerate(batch.rows) if index not in batch.failures]
         if batch.kind == "delayed":
             for row, error in refused:
@@ -446,10 +467,12 @@ class Pipeline:
         self.settle([batch])
         if batch.kind == "held" and refused:
             error = refused[0][1]
-            self.fenced(self.steps.held.suspect(self.me, [row[SEQ] for row, _ in refused], error.reason, uncut(str(error))))
+            self.run_fenced(self.steps.held.suspect(self.me, [row[SEQ] for row, _ in refused], error.reason, uncut(str(error))))
 
     def abandon(self) -> None:
-        publisher, self._publisher, self.full = self._publisher, None, False
+        publisher = self._publisher
+        self._publisher = None
+        self.publisher_is_full = False
         if publisher is not None:
             publisher.abandon()
 

@@ -1,4 +1,4 @@
-"""Turns rows of the outbox into records for a publisher. This runs for every event, so bodies are never decoded, and
+"""Turns rows of the outbox into records for a publisher. This is done for every event, so bodies are never decoded, and
 headers that repeat from row to row are made once."""
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ __all__ = [
     "Row",
     "added_at",
     "is_resent",
-    "judged",
     "outgoing",
+    "with_read_errors",
 ]
 
 Row = tuple[Any, ...]
@@ -40,15 +40,15 @@ SEQ, FLAG, ID, SOURCE, TYPE, TOPIC, KEY, BODY, TIME, HEADERS = 1, 2, 3, 4, 5, 6,
 ATTEMPTS, STATE, LANE = 14, 15, 16
 """These columns exist in held rows only."""
 
-_EVENT = slice(3, 14)
+_EVENT_COLUMNS = slice(3, 14)
 """The columns that become the record."""
-_RESENT = ID_PREFIX.encode()
+_RESENT_ID_PREFIX = ID_PREFIX.encode()
 _CACHED_MAX = 1000
-_SPEC = ("ce_specversion", b"1.0")
-_CE = {name: f"ce_{name}" for name in ATTRIBUTES}
+_SPEC_HEADER = ("ce_specversion", b"1.0")
+_ATTRIBUTE_HEADERS = {name: f"ce_{name}" for name in ATTRIBUTES}
 
 
-class _Pairs(dict[Any, tuple[str, bytes]]):
+class _HeaderCache(dict[Any, tuple[str, bytes]]):
     """Caches the headers of one name by their value, at most ``_CACHED_MAX`` of them."""
 
     def __init__(self, name: str, encode: Callable[[Any], bytes]) -> None:
@@ -63,10 +63,10 @@ class _Pairs(dict[Any, tuple[str, bytes]]):
         return pair
 
 
-_sources = _Pairs("ce_source", str.encode)
-_types = _Pairs("ce_type", str.encode)
-_contents = _Pairs("content-type", str.encode)
-_versions = _Pairs("ce_dataversion", lambda version: str(version).encode())
+_source_headers = _HeaderCache("ce_source", str.encode)
+_type_headers = _HeaderCache("ce_type", str.encode)
+_content_type_headers = _HeaderCache("content-type", str.encode)
+_version_headers = _HeaderCache("ce_dataversion", lambda version: str(version).encode())
 
 
 def outgoing(rows: Sequence[Row]) -> Checked:
@@ -76,22 +76,22 @@ def outgoing(rows: Sequence[Row]) -> Checked:
     records = Checked()
     append = records.append
     envelope: tuple[Any, ...] = ()
-    by = of = in_version = as_content = _SPEC
-    own_before: bytes | None = None
+    source_header = type_header = version_header = content_type_header = _SPEC_HEADER
+    last_own: bytes | None = None
     own_pairs: list[tuple[str, bytes]] = []
     for row in rows:
-        id, source, type, topic, key, body, content, time, version, attributes, own = row[_EVENT]
+        id, source, type, topic, key, body, content, time, version, attributes, own = row[_EVENT_COLUMNS]
         if envelope != (source, type, version, content):
             envelope = (source, type, version, content)
-            by = _sources[source]
-            of = _types[type]
-            in_version = _versions[version]
+            source_header = _source_headers[source]
+            type_header = _type_headers[type]
+            version_header = _version_headers[version]
             if content is not None:
-                as_content = _contents[content]
+                content_type_header = _content_type_headers[content]
         # A row without a type is the copy of a dead letter or of a kept event. It has all of its headers as its own.
-        headers = [_SPEC, ("ce_id", id), by, of, ("ce_time", time), in_version] if type else []
+        headers = [_SPEC_HEADER, ("ce_id", id), source_header, type_header, ("ce_time", time), version_header] if type else []
         if content is not None:
-            headers.append(as_content)
+            headers.append(content_type_header)
         if key and type:
             try:
                 text = key.decode()
@@ -100,15 +100,15 @@ def outgoing(rows: Sequence[Row]) -> Checked:
             except UnicodeDecodeError:
                 pass
         if attributes is not None:
-            pairs = [(_CE.get(n) or f"ce_{n}", v.encode()) for n, v in unpack_attributes(attributes).items()]
-            _refuse_nul(pairs)
+            pairs = [(_ATTRIBUTE_HEADERS.get(n) or f"ce_{n}", v.encode()) for n, v in unpack_attributes(attributes).items()]
+            _refuse_nul_in_header_names(pairs)
             headers += pairs
         if own is not None:
-            if own != own_before:
+            if own != last_own:
                 own_pairs = unpack_headers(own)
                 if b"\0" in own:
-                    _refuse_nul(own_pairs)
-                own_before = own
+                    _refuse_nul_in_header_names(own_pairs)
+                last_own = own
             headers += own_pairs
         append(new(cls, (topic, key, body, headers)))
     return records
@@ -124,17 +124,17 @@ def added_at(row: Row) -> float:
 
 def is_resent(row: Row) -> bool:
     """Returns whether the row is the copy of a kept event."""
-    return not row[TYPE] and bool(row[ID].startswith(_RESENT))
+    return not row[TYPE] and bool(row[ID].startswith(_RESENT_ID_PREFIX))
 
 
-def _refuse_nul(pairs: Sequence[tuple[str, bytes]]) -> None:
+def _refuse_nul_in_header_names(pairs: Sequence[tuple[str, bytes]]) -> None:
     for name, _ in pairs:
         if "\0" in name:
             raise ValueError(f"NUL in the header name {name!r}")
 
 
-def judged(rows: Sequence[Row]) -> list[tuple[Row, str]]:
-    """Returns each row with the reason why no record can be made of it; empty if one can, as of all rows that ``add`` wrote."""
+def with_read_errors(rows: Sequence[Row]) -> list[tuple[Row, str]]:
+    """Pairs each row with the error that prevents making its record. It is empty for readable rows, which ``add`` writes."""
     found: list[tuple[Row, str]] = []
     for row in rows:
         try:

@@ -12,10 +12,10 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Steps
 
-__all__ = ["marked"]
+__all__ = ["mark_restored"]
 
 
-def marked(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
+def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
     """Returns ``rows``, with the header ``bothends-restored`` on each that the original may have published well before the
     restore. Raises ValueError if the headers of such a row cannot be read."""
     seqs = {row[SEQ] for row in rows if row[TYPE] not in ("", manifests.TYPE) and any(one.has(row[SEQ]) for one in known)}
@@ -23,11 +23,14 @@ def marked(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> St
         return rows
     due = yield from restores.due_times(texts, sorted(seqs))
     now_s = yield from kept_events.now_s(texts)
-    return [_marked(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in seqs else row for row in rows]
+    return [_add_restored_header(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in seqs else row for row in rows]
 
 
-def _marked(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> Row:
-    """Only its own time tells an event that was added after a promotion or to a restored file. One in the future is wrong."""
+def _add_restored_header(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> Row:
+    """Adds the header if the row was ready to be published well before a restore.
+
+    Only the event's own time shows that it was added after a promotion or to a restored file. A time in the future is ignored.
+    """
     added_s = added_at(row)
     ready_s = max(due_s, added_s if added_s <= now_s + restores.RECENT_S else 0.0)
     firsts = [

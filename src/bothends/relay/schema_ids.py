@@ -11,44 +11,47 @@ from bothends.errors import Blame, PublishError, RegistryError
 from bothends.registry import Registry
 from bothends.relay.batches import NOT_SENT
 
-__all__ = ["Registering"]
+__all__ = ["SchemaIdPublisher"]
 
-_WAIT_S = 0.5
+_REGISTRY_WAIT_S = 0.5
 """Longest wait of one batch for the registry. The lease is renewed before it, and must last longer."""
 
 
-class Registering:
-    """Wraps a publisher. A record that gets no id fails as if its topic were unavailable, which costs no attempt. As the
-    broker contract requires, the records before it are sent, and none after it."""
+class SchemaIdPublisher:
+    """Wraps a publisher, and writes schema ids into its records.
 
-    def __init__(self, inner: Publisher, registry: Registry, renew: Callable[[], None]) -> None:
+    A record that gets no id fails as if its topic were unavailable, which costs no attempt. As the broker contract requires,
+    the records before it are sent, and none after it.
+    """
+
+    def __init__(self, inner: Publisher, registry: Registry, renew_lease: Callable[[], None]) -> None:
         self._inner = inner
         self._registry = registry
-        self._renew = renew
-        self._stopped = False
-        self._unsent: dict[int, dict[int, PublishError]] = {}
+        self._renew_lease = renew_lease
+        self._has_failed = False
+        self._unsent_failures: dict[int, dict[int, PublishError]] = {}
         """The failures to report, by batch. A batch with a failure at index 0 has not reached the inner publisher."""
 
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
-        if not self._stopped and SUBJECT not in [record[3][-1][0] for record in records if record[3]]:
+        if not self._has_failed and SUBJECT not in [record[3][-1][0] for record in records if record[3]]:
             self._inner.send(batch, records)
             return
-        self._renew()
+        self._renew_lease()
         ready = Checked()
-        deadline = time.monotonic() + _WAIT_S
+        deadline = time.monotonic() + _REGISTRY_WAIT_S
         cause = not_sent = PublishError("an earlier record got no schema id", blame=Blame.TOPIC, reason=NOT_SENT)
         try:
-            for record in () if self._stopped else records:
-                ready.append(self._with_id(record, max(0.0, deadline - time.monotonic())))
+            for record in () if self._has_failed else records:
+                ready.append(self._insert_schema_id(record, max(0.0, deadline - time.monotonic())))
         except RegistryError as error:
             cause = PublishError(str(error), blame=Blame.TOPIC, reason="schema_refused" if error.refused else "registry")
         if ready:
             self._inner.send(batch, ready)
         if len(ready) < len(records):
-            self._stopped = True
-            self._unsent[batch] = dict.fromkeys(range(len(ready), len(records)), not_sent) | {len(ready): cause}
+            self._has_failed = True
+            self._unsent_failures[batch] = dict.fromkeys(range(len(ready), len(records)), not_sent) | {len(ready): cause}
 
-    def _with_id(self, record: Outgoing, wait_s: float) -> Outgoing:
+    def _insert_schema_id(self, record: Outgoing, wait_s: float) -> Outgoing:
         last = {name: value.decode(errors="replace") for name, value in record.headers[-2:]}
         if list(last) != [SCHEMA, SUBJECT] or record.value is None or not record.value.startswith(NO_ID):
             return record
@@ -59,16 +62,18 @@ class Registering:
         return record._replace(value=id.to_bytes(len(NO_ID)) + record.value[len(NO_ID) :], headers=record.headers[:-2])
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
-        return self._with_unsent(self._inner.poll(0.0 if self._unsent and not self._inner.pending() else timeout_s))
+        return self._add_unsent_failures(
+            self._inner.poll(0.0 if self._unsent_failures and not self._inner.pending() else timeout_s)
+        )
 
-    def _with_unsent(self, reports: list[BatchReport]) -> list[BatchReport]:
-        if not self._unsent:
+    def _add_unsent_failures(self, reports: list[BatchReport]) -> list[BatchReport]:
+        if not self._unsent_failures:
             return reports
-        whole = [BatchReport(batch, {}) for batch, failures in self._unsent.items() if 0 in failures]
-        return [BatchReport(batch, failures | self._unsent.pop(batch, {})) for batch, failures in reports + whole]
+        whole = [BatchReport(batch, {}) for batch, failures in self._unsent_failures.items() if 0 in failures]
+        return [BatchReport(batch, failures | self._unsent_failures.pop(batch, {})) for batch, failures in reports + whole]
 
     def pending(self) -> int:
-        return self._inner.pending() + sum(map(len, self._unsent.values()))
+        return self._inner.pending() + sum(map(len, self._unsent_failures.values()))
 
     def broken(self) -> PublishError | None:
         return self._inner.broken()
@@ -77,4 +82,4 @@ class Registering:
         self._inner.abandon()
 
     def close(self, timeout_s: float) -> list[BatchReport]:
-        return self._with_unsent(self._inner.close(timeout_s))
+        return self._add_unsent_failures(self._inner.close(timeout_s))

@@ -13,11 +13,11 @@ from bothends.relay.records import SOURCE, Row, is_resent
 from bothends.stores.contract import LeaseSteps
 from bothends.stores.steps import Run
 
-__all__ = ["Policies", "RelaySettings"]
+__all__ = ["PublishPolicies", "RelaySettings"]
 
-_NAME = "publish "
+_META_PREFIX = "publish "
 """Prefix of the policies' names in the table ``meta``. The source of the events follows."""
-_FIELDS = ("attempts", "first_s", "factor", "cap_s", "then")
+_STORED_FIELDS = ("attempts", "first_s", "factor", "cap_s", "then")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class RelaySettings:
     """The seconds for which this application's services keep published events, by source. None: not at all."""
 
 
-class Policies:
+class PublishPolicies:
     """Finds the policy for a refused event. Applications can share an outbox, so a relay also publishes the events of others.
     Each relay stores the policies of its own application in the database, where the others read them."""
 
@@ -63,18 +63,18 @@ class Policies:
         self._run = run
         self._settings = settings
         for source, policy in settings.policies.items():
-            said = json.dumps({name: getattr(policy, name) for name in _FIELDS})
-            if run(leases.stamp(_NAME + source, said)) != said:
-                run(leases.restamp(_NAME + source, said))
+            encoded = json.dumps({name: getattr(policy, name) for name in _STORED_FIELDS})
+            if run(leases.stamp(_META_PREFIX + source, encoded)) != encoded:
+                run(leases.restamp(_META_PREFIX + source, encoded))
 
-    def of(self, row: Row) -> Retry:
+    def for_row(self, row: Row) -> Retry:
         """Returns the policy for this row. A copy that cannot be resent must not hold the new events of its key."""
-        policy = self._of(row[SOURCE])
+        policy = self._find_policy_of_source(row[SOURCE])
         return replace(policy, attempts=policy.attempts or 10, then="pass") if is_resent(row) else policy
 
-    def _of(self, source: str) -> Retry:
+    def _find_policy_of_source(self, source: str) -> Retry:
         """Reads another application's policy each time, since refusals are rare."""
         if source in self._settings.policies:
             return self._settings.policies[source]
-        said = self._run(self._leases.recorded(_NAME + source))
-        return self._settings.publish if said is None else Retry(**json.loads(said))
+        encoded = self._run(self._leases.recorded(_META_PREFIX + source))
+        return self._settings.publish if encoded is None else Retry(**json.loads(encoded))

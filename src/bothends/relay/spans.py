@@ -12,26 +12,28 @@ from bothends.errors import Blame, PublishError
 if TYPE_CHECKING:
     from bothends.telemetry.spans import Span, Spans
 
-__all__ = ["Traced"]
+__all__ = ["TracedPublisher"]
 
 _SYSTEMS = {"amqp": "rabbitmq", "amqps": "rabbitmq", "rediss": "redis"}
 
 
-class Traced:
-    """Wraps the publisher of the broker at ``url``. It keeps no more spans than that has records in flight."""
+class TracedPublisher:
+    """Wraps the publisher of the broker at ``url``. At most one span is open for each record in flight."""
 
     def __init__(self, inner: Publisher, spans: Spans, url: str) -> None:
         scheme = url.partition(":")[0]
-        self._inner, self._spans, self._system = inner, spans, _SYSTEMS.get(scheme, scheme)
-        self._open: dict[int, list[Span | None]] = {}
+        self._inner = inner
+        self._spans = spans
+        self._system = _SYSTEMS.get(scheme, scheme)
+        self._open_spans: dict[int, list[Span | None]] = {}
 
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         began_ns = time.time_ns()
         self._inner.send(batch, records)  # first, since a publisher without room sends nothing
-        self._open[batch] = [self._spans.send(self._system, one.topic, one.headers, began_ns) for one in records]
+        self._open_spans[batch] = [self._spans.send(self._system, one.topic, one.headers, began_ns) for one in records]
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
-        return self._end(self._inner.poll(timeout_s))
+        return self._end_reported_spans(self._inner.poll(timeout_s))
 
     def pending(self) -> int:
         return self._inner.pending()
@@ -41,20 +43,22 @@ class Traced:
 
     def abandon(self) -> None:
         self._inner.abandon()
-        self._end_unanswered()
+        self._fail_open_spans()
 
     def close(self, timeout_s: float) -> list[BatchReport]:
-        reports = self._end(self._inner.close(timeout_s))
-        self._end_unanswered()
+        reports = self._end_reported_spans(self._inner.close(timeout_s))
+        self._fail_open_spans()
         return reports
 
-    def _end_unanswered(self) -> None:
+    def _fail_open_spans(self) -> None:
         error = PublishError("the broker has not answered, so the event is sent again", blame=Blame.BROKER, reason="abandoned")
-        self._end([BatchReport(batch, dict.fromkeys(range(len(spans)), error)) for batch, spans in self._open.items()])
+        self._end_reported_spans(
+            [BatchReport(batch, dict.fromkeys(range(len(spans)), error)) for batch, spans in self._open_spans.items()]
+        )
 
-    def _end(self, reports: list[BatchReport]) -> list[BatchReport]:
+    def _end_reported_spans(self, reports: list[BatchReport]) -> list[BatchReport]:
         for batch, failures in reports:
-            for index, span in enumerate(self._open.pop(batch, ())):
+            for index, span in enumerate(self._open_spans.pop(batch, ())):
                 if span is not None:
                     if index in failures:
                         self._spans.fail(span, failures[index])

@@ -9,85 +9,85 @@ from bothends.core.relay_rules import pause_s
 from bothends.relay.pipeline import Pipeline
 from bothends.system.wakeup import WakeUp
 
-__all__ = ["Polling"]
+__all__ = ["TableSource"]
 
 _BUSY_S = 1.0
-"""Seconds for which rows count as having come lately."""
-_TOUCH_S = 10.0
-_GRAIN_S = 0.001
+"""Seconds after the last row for which the outbox counts as busy."""
+_STORE_IDLE_CURSORS_S = 10.0
+_WAIT_MIN_S = 0.001
 """Clients can only wait for whole milliseconds, so a poll that is due sooner than that counts as due."""
 
 
-class Polling:
+class TableSource:
     """The source of events that every relay has: the outbox table. ``WalSource`` extends it, and falls back to it.
 
-    Every method runs in the relay's thread, and may raise FencedOff. ``now`` is in monotonic seconds.
+    Every method is called in the relay's thread, and may raise FencedOff. ``now`` is in monotonic seconds.
     """
 
-    reason = ""
+    fallback_reason = ""
     """Why this is not the configured source."""
-    all_lanes = False
+    needs_all_lanes = False
     """Whether this relay needs every lane. The other relays then give up theirs at their next renewal."""
-    others: Sequence[tuple[int, str]] = ()
+    other_relays: Sequence[tuple[int, str]] = ()
     """The other relays of the outbox, as the last renewal has found them."""
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
         self._settings = pipeline.settings
-        self.next_at = 0.0
-        """The time from which on ``fetch`` is worth a call, unless ``wait`` returns True before."""
-        self._wait_s = self._settings.poll_busy_s
+        self.next_fetch_at = 0.0
+        """When the next poll is due, unless ``wait_for_events`` returns True before."""
+        self._poll_interval_s = self._settings.poll_busy_s
         self._last_rows_at = time.monotonic()
-        self._touch_at = time.monotonic() + _TOUCH_S
+        self._next_store_at = time.monotonic() + _STORE_IDLE_CURSORS_S
 
     @property
     def name(self) -> str:
         """The source as status shows it: ``poll``, ``wal``, ``message``, or ``standby`` if another relay reads the log."""
         return "poll"
 
-    def tick(self, now: float) -> None:
+    def before_renewal(self, now: float) -> None:
         """Updates what the source has stored in the database. Must be called before each renewal of the lease."""
-        if now >= self._touch_at:
-            self._touch_at = now + _TOUCH_S
-            self._pipeline.touch()
+        if now >= self._next_store_at:
+            self._next_store_at = now + _STORE_IDLE_CURSORS_S
+            self._pipeline.store_idle_cursors()
 
-    def turn(self, now: float, *, broker_away: bool) -> None:
-        """Takes the next step towards reading, if one is due; never waits."""
+    def advance_phase(self, now: float, *, broker_away: bool) -> None:
+        """Takes the next step towards reading the log, if one is due; never waits. The table needs none."""
 
-    def fetch(self, now: float) -> bool:
+    def fetch_and_send_page(self, now: float) -> bool:
         """Gives the next page to the pipeline, if one is due. Returns whether another one may be there already."""
-        if now + _GRAIN_S < self.next_at:
+        if now + _WAIT_MIN_S < self.next_fetch_at:
             return False
         window = self._pipeline.window
         before = len(window)
-        more = self._pipeline.fetch()
+        more = self._pipeline.fetch_and_send_page()
         found = len(window) > before
         if found:
             self._last_rows_at = now
         if more:
-            self.next_at = now
+            self.next_fetch_at = now
             return found
-        self._wait_s = pause_s(
-            self._wait_s,
+        self._poll_interval_s = pause_s(
+            self._poll_interval_s,
             took_s=time.monotonic() - now,
             rows=len(window[-1].rows) if found else 0,
             busy=now - self._last_rows_at < _BUSY_S,
             busy_s=self._settings.poll_busy_s,
             idle_s=self._settings.poll_idle_s,
         )
-        self.next_at = now + self._wait_s
+        self.next_fetch_at = now + self._poll_interval_s
         return False
 
-    def notify(self) -> None:
-        """Makes the next ``fetch`` look at once, because there may be new events or new lanes."""
-        self.next_at = 0.0
+    def request_fetch(self) -> None:
+        """Makes the next poll due at once, because there may be new events or new lanes."""
+        self.next_fetch_at = 0.0
 
-    def wait(self, wake_up: WakeUp, until: float) -> bool:
+    def wait_for_events(self, wake_up: WakeUp, until: float) -> bool:
         """Waits for events or for ``wake_up``, at most until ``until``. Returns False at once if this source cannot wait
         for events; the caller then waits for ``wake_up`` alone."""
         return False
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Stores the position and leaves the source to other relays, when this one stops."""
 
     def abandon(self) -> None:

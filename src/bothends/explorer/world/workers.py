@@ -125,12 +125,12 @@ class Relaying(Relay):
     def relay(self, idle: Callable[[], bool]) -> None:
         """Publishes until ``idle()`` returns True. Raises Crash."""
         wake_up: Any = _NoWakeUp(self._clock)
-        self._terms(_UntilIdle(idle, self._clock), 60.0, wake_up)
+        self._publish_until_stopped(_UntilIdle(idle, self._clock), 60.0, wake_up)
 
     def _check_tables(self, connection: Connection) -> None:
         """Does nothing: the explorer has made the tables itself, and each statement would be one more place to crash."""
 
-    def _restores(self, executor: Executor) -> list[Restore]:
+    def _load_restores(self, executor: Executor) -> list[Restore]:
         """Returns none: a state that the explorer puts back is no backup."""
         return []
 

@@ -1,8 +1,8 @@
 """Reads events from PostgreSQL's write-ahead log. Changes over from polling the table to reading the log, and back when
 the log cannot be read. See ADR 13.
 
-Runs in the relay's thread, and only blocks to open or close a connection. One relay, recorded in the table ``relay_log``, reads
-the log; the others stand by while it has a replication slot.
+Runs in the relay's thread, and only blocks to open or close a connection. One relay, the leader, reads the log, and is
+recorded in the table ``relay_log``. The others stand by while it has a replication slot.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from bothends.core.sources import AGAIN, BEGINS, LEAD, POOLED, SEAM, STANDS_BY, 
 from bothends.errors import ConfigError
 from bothends.relay.events import Observe, SourceChanged
 from bothends.relay.pipeline import FencedOff, Pipeline
-from bothends.relay.table_source import Polling
-from bothends.relay.wal.reader import Reading
+from bothends.relay.table_source import TableSource
+from bothends.relay.wal.reader import WalReader
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.wal.inserts import LogUnreadable
@@ -31,13 +31,15 @@ from bothends.stores.steps import Run
 from bothends.system.wakeup import WakeUp
 from bothends.telemetry import logs
 
-__all__ = ["Leftover", "WalSource"]
+__all__ = ["UnusedSlotWatch", "WalSource"]
 
 T = TypeVar("T")
 _log = logs.get("relay")
 
-WATCH_S, BUDGET_S = 5.0, 2.0
-"""Seconds between two looks at how much log a slot retains: one that no relay uses, and the one that is read."""
+WATCH_S = 5.0
+"""Seconds between two checks of how much log a slot retains that no relay uses."""
+BUDGET_S = 2.0
+"""Seconds between two checks of how much log the leader's slot retains."""
 BUDGET_PAUSE_S = 30.0
 """Seconds of polling after a slot was dropped because it retained too much log, and until the next try if it could not be."""
 CLAIM_S = 15.0
@@ -45,9 +47,12 @@ CLAIM_S = 15.0
 TAKE_OVER_S = 5.0
 """Seconds for which another session may still use the slot before this relay goes back to polling."""
 REASON_MAX = 400
-_IN_USE, _UNDEFINED = "55006", "42704"
-_GRAIN_S, _WAIT_MAX_S = 0.001, 0.05
-"""Longest wait for the log in seconds: while the broker has records to confirm, and while it has none."""
+_OBJECT_IN_USE = "55006"
+_UNDEFINED_OBJECT = "42704"
+_WAIT_MIN_S = 0.001
+"""Seconds to wait for the log while the broker has records to confirm."""
+_WAIT_MAX_S = 0.05
+"""Longest wait for the log in seconds, while the broker has no records to confirm."""
 
 
 class Phase(enum.Enum):
@@ -60,7 +65,7 @@ class Phase(enum.Enum):
     STREAMING = "streaming"
 
 
-class WalSource(Polling):
+class WalSource(TableSource):
     """Reads the log, and polls the table whenever the log cannot be read. With ``relay_source="message"`` it does both at the
     same time: events exist only in the log then, so what a slot loses is lost, and is reported."""
 
@@ -74,155 +79,170 @@ class WalSource(Polling):
         self._replicate = replicate
         self._observe = observe
         source = self._settings.source
-        self._messages = source == "message"
-        self._steps = pipeline.steps.log(messages=self._messages)
-        self._keeps = source != "auto"
-        self._family = ["message"] if self._messages else ["auto", "wal"]
-        self._kept_slot = self._slot = ""
+        self._reads_messages = source == "message"
+        self._steps = pipeline.steps.log(messages=self._reads_messages)
+        self._has_permanent_slot = source != "auto"
+        self._compatible_sources = ["message"] if self._reads_messages else ["auto", "wal"]
+        self._permanent_slot_name = ""
+        self._slot = ""
         self.phase = Phase.POLLING
-        self.leads = self.standby = False
-        self._said: tuple[str, str] = ("", "")
+        self.is_leader = False
+        self.is_standby = False
+        self._reported_source: tuple[str, str] = ("", "")
         self._connection: Replication | None = None
-        self._reading: Reading | None = None
+        self._reader: WalReader | None = None
         self._near_budget = False
-        self._seam: Snapshot | None = None
-        self._gap: tuple[int, str] | None = None
+        self._slot_snapshot: Snapshot | None = None
+        """The seam: the snapshot at which a new slot begins. What had committed before it must be polled."""
+        self._lost_range: tuple[int, str] | None = None
         """The position after which messages are lost, and why. It is recorded once there is a new slot."""
-        self._under = ""
+        self._publication_id = ""
         """Identifies the publication as it was when the slot was made."""
-        self._distrusted = ""
+        self._recreate_reason = ""
         """Why the existing slot must be made anew although it stands where reading stopped; empty if it need not."""
         self._position = 0
         """The stored position. The server may delete the log before it."""
         self._failures = 0
-        self._again_at = self._budget_at = self._claimed_at = 0.0
-        self._ready, self._shown = False, ""
+        self._next_attempt_at = 0.0
+        self._next_budget_check_at = 0.0
+        self._claimed_at = 0.0
+        self._announced_ready = False
+        self._announced_slot = ""
         """What other relays read in ``relay_log``: whether this relay is ready to read the log, and its slot."""
-        self._read_among: Sequence[tuple[int, str]] | None = None
+        self._relays_at_last_election: Sequence[tuple[int, str]] | None = None
         """The other relays when this one, while it read the log, last looked at ``relay_log``."""
 
     # State
 
     @property
     def name(self) -> str:
-        if self.standby:
+        if self.is_standby:
             return "standby"
         if self.phase is not Phase.STREAMING:
             return "poll"
-        return "message" if self._messages else "wal"
+        return "message" if self._reads_messages else "wal"
 
     @property
-    def streaming(self) -> bool:
+    def is_streaming(self) -> bool:
         return self.phase is Phase.STREAMING
 
     @property
-    def holding(self) -> bool:
+    def is_polling_suspended(self) -> bool:
         """Whether polling must stop because the next events come from the log."""
-        if self._messages:
+        if self._reads_messages:
             return False
         if self.phase is Phase.CLAIMING:
-            return self._pipeline.fetcher.lanes == EVERY_LANE and self._covered()
+            return self._pipeline.fetcher.lanes == EVERY_LANE and self._has_polled_up_to_slot()
         return self.phase in (Phase.STARTING, Phase.STREAMING)
 
-    def wait(self, wake_up: WakeUp, until: float) -> bool:
+    def wait_for_events(self, wake_up: WakeUp, until: float) -> bool:
         pipeline = self._pipeline
-        if self._connection is None or not pipeline.room or pipeline.failure or pipeline.again:
+        if self._connection is None or not pipeline.has_room or pipeline.failure or pipeline.log_pages_to_resend:
             return False  # no page of the log may be read now
-        timeout_s = _GRAIN_S if pipeline.pending() else min(_WAIT_MAX_S, max(0.0, until - time.monotonic()))
-        if not self.streaming and not self.holding:
-            timeout_s = min(timeout_s, max(0.0, self.next_at - time.monotonic()))
+        timeout_s = _WAIT_MIN_S if pipeline.pending_count() else min(_WAIT_MAX_S, max(0.0, until - time.monotonic()))
+        if not self.is_streaming and not self.is_polling_suspended:
+            timeout_s = min(timeout_s, max(0.0, self.next_fetch_at - time.monotonic()))
         # While lanes are claimed the connection is not read: a closed one would end every wait at once.
         also = [] if self.phase is Phase.CLAIMING else [self._connection]
-        if self._guard(lambda: wake_up.wait(timeout_s, also)) and not self.streaming:
-            self.notify()
+        if self._call_or_fall_back(lambda: wake_up.wait(timeout_s, also)) and not self.is_streaming:
+            self.request_fetch()
         return True
 
     # Each renewal
 
-    def tick(self, now: float) -> None:
-        """Also becomes the relay that reads the log if there is none, else finds out what that relay does."""
-        if not self.holding:
-            super().tick(now)
-        # The reader stays the reader while it is registered, and what a relay wants never changes.
-        if not self.streaming or self._read_among != self.others or (self._shown and not self._keeps):
-            self._read_among = self.others if self.streaming else None
-            self._find_reader(now)
-        if self.leads:
-            self._watch_budget(now, self._slot)
-            if self.streaming and self._reading is not None:
-                self._guard(self._reading.tell)
-        self._say()
+    def before_renewal(self, now: float) -> None:
+        """Also becomes the leader if there is none, else finds out what the leader does."""
+        if not self.is_polling_suspended:
+            super().before_renewal(now)
+        # The leader stays the leader while it is registered, and what a relay wants never changes.
+        if (
+            not self.is_streaming
+            or self._relays_at_last_election != self.other_relays
+            or (self._announced_slot and not self._has_permanent_slot)
+        ):
+            self._relays_at_last_election = self.other_relays if self.is_streaming else None
+            self._elect_leader(now)
+        if self.is_leader:
+            self._enforce_wal_budget(now, self._slot)
+            if self.is_streaming and self._reader is not None:
+                self._call_or_fall_back(self._reader.send_feedback)
+        self._report_source_change()
 
-    def _find_reader(self, now: float) -> None:
-        reader = self._run(self._steps.reader(self._family))
-        if reader.relay is None and self._run(self._steps.take(self._me)):
-            reader = self._run(self._steps.reader(self._family))  # again, since an unused slot may have been dropped meanwhile
-            self._ready = reader.ready
-            self._shown = reader.slot
-        leads = reader.relay == self._me
-        if self.leads and not leads:
+    def _elect_leader(self, now: float) -> None:
+        leader = self._run(self._steps.reader(self._compatible_sources))
+        if leader.relay is None and self._run(self._steps.take(self._me)):
+            # Again, since an unused slot may have been dropped meanwhile.
+            leader = self._run(self._steps.reader(self._compatible_sources))
+            self._announced_ready = leader.ready
+            self._announced_slot = leader.slot
+        is_leader = leader.relay == self._me
+        if self.is_leader and not is_leader:
             raise FencedOff
-        if leads and not self.leads:
-            self.reason = BEGINS
-        self.leads = leads
-        self.standby = not leads and reader.ready
-        self.all_lanes = leads and self._ready and not reader.pollers
-        if not leads:
-            self.reason = STANDS_BY if self.standby else LEAD
-            self._watch_budget(now, reader.slot)
-        elif not self._keeps:
-            self._shown = reader.slot  # a slot left by relay_source=wal may have been dropped
+        if is_leader and not self.is_leader:
+            self.fallback_reason = BEGINS
+        self.is_leader = is_leader
+        self.is_standby = not is_leader and leader.ready
+        self.needs_all_lanes = is_leader and self._announced_ready and not leader.pollers
+        if not is_leader:
+            self.fallback_reason = STANDS_BY if self.is_standby else LEAD
+            self._enforce_wal_budget(now, leader.slot)
+        elif not self._has_permanent_slot:
+            self._announced_slot = leader.slot  # a slot left by relay_source=wal may have been dropped
 
-    def _say(self) -> None:
-        if self._said != (self.name, self.reason):
-            self._said = (self.name, self.reason)
-            self._observe(SourceChanged(self._me, self.name, self.reason))
+    def _report_source_change(self) -> None:
+        if self._reported_source != (self.name, self.fallback_reason):
+            self._reported_source = (self.name, self.fallback_reason)
+            self._observe(SourceChanged(self._me, self.name, self.fallback_reason))
 
-    # Each turn
+    # Each iteration of the relay's loop
 
-    def turn(self, now: float, *, broker_away: bool) -> None:
-        if not self.leads:
+    def advance_phase(self, now: float, *, broker_away: bool) -> None:
+        if not self.is_leader:
             return
-        if broker_away and not self._keeps and self.phase is not Phase.POLLING:
-            self._lost("the broker is away", announce=True)
+        if broker_away and not self._has_permanent_slot and self.phase is not Phase.POLLING:
+            self._fall_back_to_polling("the broker is away", announce=True)
         elif self.phase is Phase.POLLING:
-            if now >= self._again_at and not (broker_away and not self._keeps):
-                self._guard(lambda: self._plan(now))
+            if now >= self._next_attempt_at and not (broker_away and not self._has_permanent_slot):
+                self._call_or_fall_back(lambda: self._prepare_slot(now))
         elif self.phase is Phase.STREAMING:
-            self._keep_up(now, spill=broker_away and self._near_budget)
+            self._maintain_stream(now, spill=broker_away and self._near_budget)
         else:
-            step = {Phase.CREATING: self._created, Phase.CLAIMING: self._claim, Phase.STARTING: self._started}[self.phase]
-            self._guard(lambda: step(now))
+            step = {
+                Phase.CREATING: self._poll_slot_creation,
+                Phase.CLAIMING: self._start_stream_if_ready,
+                Phase.STARTING: self._poll_stream_start,
+            }[self.phase]
+            self._call_or_fall_back(lambda: step(now))
 
-    def _keep_up(self, now: float, *, spill: bool) -> None:
+    def _maintain_stream(self, now: float, *, spill: bool) -> None:
         """Stores the position while the log is read. With ``spill``, first moves messages from the log into the table."""
-        reading = self._reading
+        reader = self._reader
         if self._pipeline.fetcher.lanes != EVERY_LANE:
-            self._lost("another relay of this outbox was told to read elsewhere", announce=True)
-        elif reading is not None:
+            self._fall_back_to_polling("another relay of this outbox was told to read elsewhere", announce=True)
+        elif reader is not None:
             if spill:
-                self._guard(reading.spill)
-            if self._reading is reading:  # else spilling has failed, which ended this reading
-                self._guard(lambda: reading.turn(now))
-            if reading.position > self._position:
-                self._position = reading.position
+                self._call_or_fall_back(reader.spill_page_to_table)
+            if self._reader is reader:  # else spilling has failed, which has closed this reader
+                self._call_or_fall_back(lambda: reader.store_position_if_due(now))
+            if reader.position > self._position:
+                self._position = reader.position
                 self._failures = 0
 
-    def _guard(self, action: Callable[[], T]) -> T | None:
-        """Returns what ``action`` returns, or None if the log cannot be read."""
+    def _call_or_fall_back(self, action: Callable[[], T]) -> T | None:
+        """Returns what ``action`` returns. If the log cannot be read, handles that error and returns None."""
         try:
             return action()
         except (ReplicationFailed, LogUnreadable) as error:
-            self._failed(error)
+            self._handle_log_error(error)
         except Exception as error:
             if fault_of(error) is not StoreFault.OTHER:
                 raise
-            self._failed(error)  # the server refused: a missing privilege, for example, or a slot in use
+            self._handle_log_error(error)  # the server refused: a missing privilege, for example, or a slot in use
         return None
 
-    def _failed(self, error: Exception) -> None:
+    def _handle_log_error(self, error: Exception) -> None:
         state = error.sqlstate if isinstance(error, ReplicationFailed) else ""
-        if state == _IN_USE and time.monotonic() < self._claimed_at + TAKE_OVER_S:
+        if state == _OBJECT_IN_USE and time.monotonic() < self._claimed_at + TAKE_OVER_S:
             # The slot's relay has lost its lease but still has its connection: its process is frozen, or the network was cut.
             try:
                 self._run(self._steps.slots.free(self._slot))
@@ -231,81 +251,88 @@ class WalSource(Polling):
                     raise
                 error = ReplicationFailed(f"the slot is in use by a session that this role may not end: {refused}")
             else:
-                self._close()
+                self._close_replication()
                 self.phase = Phase.CLAIMING
                 return
         text = str(error).strip().partition("\n")[0] or "the connection was lost"
-        if self._messages and state == _UNDEFINED:  # PostgreSQL 18 and later can decode it
+        if self._reads_messages and state == _UNDEFINED_OBJECT:  # PostgreSQL 18 and later can decode it
             text += (
                 ": the log cannot be decoded where there was no publication, even if there is one again. To give up the events "
                 f"added until now, run: select pg_replication_slot_advance('{self._slot}', pg_current_wal_insert_lsn())"
             )
-        if isinstance(error, LogUnreadable) and not self._messages:
-            self._distrusted = text
-        self._lost(text)
+        if isinstance(error, LogUnreadable) and not self._reads_messages:
+            self._recreate_reason = text
+        self._fall_back_to_polling(text)
 
-    def _lost(self, reason: str, *, pause_s: float | None = None, announce: bool = False) -> None:
+    def _fall_back_to_polling(self, reason: str, *, pause_s: float | None = None, announce: bool = False) -> None:
         """Goes back to polling, from the stored cursor on. Batches in flight stay in flight."""
-        reading = self.streaming
-        self._close()
+        was_streaming = self.is_streaming
+        self._close_replication()
         self.phase = Phase.POLLING
-        self._seam = None
+        self._slot_snapshot = None
         self._failures += 1
         wait_s = AGAIN.after(self._failures) if pause_s is None else pause_s
-        self._again_at = time.monotonic() + wait_s
-        self.reason = reason[:REASON_MAX]
-        if reading:
-            _log.warning("log_not_read", reason=self.reason, again_in_s=round(wait_s, 1), effect="the relay polls the table")
-            self._pipeline.back_to_polling()
-        if announce or not self._keeps or self._failures > 2:
-            self._announce(False)
-        self._say()
+        self._next_attempt_at = time.monotonic() + wait_s
+        self.fallback_reason = reason[:REASON_MAX]
+        if was_streaming:
+            _log.warning(
+                "log_not_read", reason=self.fallback_reason, again_in_s=round(wait_s, 1), effect="the relay polls the table"
+            )
+            self._pipeline.reset_to_table()
+        if announce or not self._has_permanent_slot or self._failures > 2:
+            self._announce_readiness(False)
+        self._report_source_change()
 
-    def _close(self) -> None:
-        connection, self._connection, self._reading = self._connection, None, None
+    def _close_replication(self) -> None:
+        connection = self._connection
+        self._connection = None
+        self._reader = None
         if connection is not None:
             connection.close()
 
-    def _announce(self, ready: bool) -> None:
-        slot = self._slot if self._keeps else self._shown  # a slot left by relay_source=wal must still be watched
-        if (ready, slot) != (self._ready, self._shown) and not self._run(self._steps.announce(self._me, ready, slot)):
+    def _announce_readiness(self, ready: bool) -> None:
+        # A slot left by relay_source=wal must still be watched.
+        slot = self._slot if self._has_permanent_slot else self._announced_slot
+        has_changed = (ready, slot) != (self._announced_ready, self._announced_slot)
+        if has_changed and not self._run(self._steps.announce(self._me, ready, slot)):
             raise FencedOff
-        self._ready = ready
-        self._shown = slot
+        self._announced_ready = ready
+        self._announced_slot = slot
 
     # From polling to reading
 
-    def _plan(self, now: float) -> None:
+    def _prepare_slot(self, now: float) -> None:
+        """Resumes the slot, makes a new one, or goes on polling, as the state of the server allows."""
         slots = self._steps.slots
-        if not self._kept_slot:
-            self._kept_slot = self._run(slots.name())
-        self._slot = self._kept_slot if self._keeps else f"{self._kept_slot}_{self._me}"
-        facts = self._run(slots.facts(self._slot, self._family))
-        todo = plan(facts._replace(may_replicate=True), keeps=self._keeps, messages=self._messages)
+        if not self._permanent_slot_name:
+            self._permanent_slot_name = self._run(slots.name())
+        self._slot = self._permanent_slot_name if self._has_permanent_slot else f"{self._permanent_slot_name}_{self._me}"
+        facts = self._run(slots.facts(self._slot, self._compatible_sources))
+        todo = plan(facts._replace(may_replicate=True), keeps=self._has_permanent_slot, messages=self._reads_messages)
         if todo.action != "poll" and (self._pooled or not facts.may_replicate):
             try:
                 # Managed servers give the right by a role instead, as RDS by rds_replication. Some poolers pass it on.
                 self._replicate().close()
             except ReplicationFailed as refused:
-                todo = plan(facts, keeps=self._keeps, messages=self._messages)
+                todo = plan(facts, keeps=self._has_permanent_slot, messages=self._reads_messages)
                 if self._pooled:
                     todo = Plan("poll", f"{POOLED}: {' '.join(str(refused).split())}")
                 _log.debug("log_not_read", reason=todo.reason, error=refused)
-        if todo.action == "resume" and self._distrusted:
-            todo = todo._replace(action="recreate", reason=self._distrusted)
+        if todo.action == "resume" and self._recreate_reason:
+            todo = todo._replace(action="recreate", reason=self._recreate_reason)
         self._claimed_at = now
         if todo.action == "poll":
-            self._lost(todo.reason)
+            self._fall_back_to_polling(todo.reason)
             return
         if todo.action == "resume":
-            self._resume(facts, todo)
+            self._resume_slot(facts, todo)
         else:
-            self._create(facts, todo)
+            self._create_slot(facts, todo)
 
-    def _resume(self, facts: Facts, todo: Plan) -> None:
+    def _resume_slot(self, facts: Facts, todo: Plan) -> None:
         slots = self._steps.slots
         assert facts.slot is not None
-        if self._messages:
+        if self._reads_messages:
             try:
                 self._run(slots.publish())
             except ConfigError as error:  # PostgreSQL 18 and later can do without a publication
@@ -324,21 +351,21 @@ class WalSource(Polling):
             self._run(self._steps.record_loss(self._slot, after, until, todo.reason))
         done = 0 if facts.ahead else facts.position or 0
         self._position = max(done, facts.slot.confirmed)
-        self._seam = None
-        self._under = facts.published
+        self._slot_snapshot = None
+        self._publication_id = facts.published
         self.phase = Phase.CLAIMING
-        self.reason = TAKES_OVER
-        self._announce(True)
+        self.fallback_reason = TAKES_OVER
+        self._announce_readiness(True)
 
-    def _create(self, facts: Facts, todo: Plan) -> None:
+    def _create_slot(self, facts: Facts, todo: Plan) -> None:
         """Lets the server make a slot, after dropping one that cannot be used."""
         slots = self._steps.slots
-        if facts.position is not None and self._messages:
-            self._gap = (facts.position, todo.reason or "there was no slot")
+        if facts.position is not None and self._reads_messages:
+            self._lost_range = (facts.position, todo.reason or "there was no slot")
             _log.error(
                 "events_lost",
                 slot=self._slot,
-                reason=self._gap[1],
+                reason=self._lost_range[1],
                 after=lsn_text(facts.position),
                 effect="events added after this position of the log and not yet published are lost; a new slot is made",
             )
@@ -349,131 +376,135 @@ class WalSource(Polling):
         try:
             self._run(slots.publish())
         except ConfigError as error:
-            self._lost(str(error))
+            self._fall_back_to_polling(str(error))
             return
         under = self._run(slots.published())
         if under is None:
-            self._lost(
+            self._fall_back_to_polling(
                 f"the publication {slots.publication} does not publish the outbox's inserts by its root table: drop it, "
                 "and a new one is made. Or a child table of the outbox is unlogged: set it to logged"
             )
             return
-        self._under = under
-        self._distrusted = ""
-        self._announce(self._ready)  # first, so that other relays know a slot that this one leaves just when it is ready
+        self._publication_id = under
+        self._recreate_reason = ""
+        # First, so that other relays know a slot that this one leaves just when it is ready.
+        self._announce_readiness(self._announced_ready)
         self._connection = self._replicate()
-        self._connection.create(self._slot, keeps=self._keeps)
+        self._connection.create(self._slot, keeps=self._has_permanent_slot)
         self.phase = Phase.CREATING
-        self.reason = "the slot waits for open transactions"
+        self.fallback_reason = "the slot waits for open transactions"
 
-    def _created(self, now: float) -> None:
+    def _poll_slot_creation(self, now: float) -> None:
         assert self._connection is not None
         made = self._connection.answer()
         if made is None:
             return
-        lsn, (snapshot,) = str(made[-2][1]), made[-1]
+        lsn = str(made[-2][1])
+        (snapshot,) = made[-1]
         high, low = lsn.split("/")
         self._position = (int(high, 16) << 32) + int(low, 16)
-        self._seam = None if self._messages else Snapshot.parse(str(snapshot))
-        if self._gap is not None:
-            (after, why), self._gap = self._gap, None
+        self._slot_snapshot = None if self._reads_messages else Snapshot.parse(str(snapshot))
+        if self._lost_range is not None:
+            after, why = self._lost_range
+            self._lost_range = None
             self._run(self._steps.record_loss(self._slot, after, self._position, why))
         self.phase = Phase.CLAIMING
         self._claimed_at = now
-        self.reason = SEAM
-        self._announce(True)
+        self.fallback_reason = SEAM
+        self._announce_readiness(True)
 
-    def _covered(self) -> bool:
+    def _has_polled_up_to_slot(self) -> bool:
         """Whether polling has fetched all events that committed before a new slot, which its stream does not show."""
-        if self._seam is None:
+        if self._slot_snapshot is None:
             return True
         return self._pipeline.fetcher.caught_up and all(
-            stream.target is None and Snapshot.parse(stream.snapshot).includes(self._seam)
+            stream.target is None and Snapshot.parse(stream.snapshot).includes(self._slot_snapshot)
             for stream in self._pipeline.fetcher.streams
         )
 
-    def _claim(self, now: float) -> None:
-        if self._pipeline.fetcher.lanes != EVERY_LANE or not self._covered():
+    def _start_stream_if_ready(self, now: float) -> None:
+        """Asks the server for the stream once this relay has all lanes and polling has reached the slot."""
+        if self._pipeline.fetcher.lanes != EVERY_LANE or not self._has_polled_up_to_slot():
             if self._pipeline.fetcher.lanes != EVERY_LANE and now > self._claimed_at + CLAIM_S:
-                self._lost("other relays have not given up their lanes in time", announce=True)
+                self._fall_back_to_polling("other relays have not given up their lanes in time", announce=True)
             return
-        if not self._messages and any(batch.kind in ("stream", "log") for batch in self._pipeline.window):
+        if not self._reads_messages and any(batch.kind in ("stream", "log") for batch in self._pipeline.window):
             return  # held and delayed events may stay in flight
-        if self._seam is not None or self._messages:
+        if self._slot_snapshot is not None or self._reads_messages:
             # From here on the stored position is a promise: every event before it is done.
-            stored: Stored = self._run(self._steps.store(self._me, self._position, None, 0, None, under=self._under))
+            stored: Stored = self._run(self._steps.store(self._me, self._position, None, 0, None, under=self._publication_id))
             if not stored.mine:
                 raise FencedOff
             if not stored.done:
                 raise LogUnreadable("the publication was changed")
-            self._seam = None
+            self._slot_snapshot = None
         if self._connection is None:
             self._connection = self._replicate()
-        self._pipeline.again.clear()
-        done = None if self._messages else covers(self._pipeline.fetcher.streams)
-        decoder = PgOutput(self._steps.prefix, messages=self._messages, covers=done)
+        self._pipeline.log_pages_to_resend.clear()
+        done = None if self._reads_messages else covers(self._pipeline.fetcher.streams)
+        decoder = PgOutput(self._steps.prefix, messages=self._reads_messages, covers=done)
         self._connection.start(self._slot, self._position, self._steps.slots.publication, decoder)
-        self._reading = Reading(self._pipeline, self._steps, self._connection, decoder, self._position, self._under)
+        self._reader = WalReader(self._pipeline, self._steps, self._connection, decoder, self._position, self._publication_id)
         self.phase = Phase.STARTING
 
-    def _started(self, now: float) -> None:
+    def _poll_stream_start(self, now: float) -> None:
         assert self._connection is not None
-        assert self._reading is not None
+        assert self._reader is not None
         if self._connection.answer() is None:
             return
         self.phase = Phase.STREAMING
-        self.reason = ""
-        self._say()
-        self._reading.store(now)
+        self.fallback_reason = ""
+        self._report_source_change()
+        self._reader.store_position(now)
 
-    def fetch(self, now: float) -> bool:
+    def fetch_and_send_page(self, now: float) -> bool:
         more = False
-        if self.streaming and self._reading is not None and (self.holding or self._pipeline.fetcher.caught_up):
-            more = bool(self._guard(self._reading.fetch))
-        return (not self.holding and super().fetch(now)) or more
+        if self.is_streaming and self._reader is not None and (self.is_polling_suspended or self._pipeline.fetcher.caught_up):
+            more = bool(self._call_or_fall_back(self._reader.fetch_and_send_page))
+        return (not self.is_polling_suspended and super().fetch_and_send_page(now)) or more
 
-    def _watch_budget(self, now: float, slot: str) -> None:
+    def _enforce_wal_budget(self, now: float, slot: str) -> None:
         """Drops a slot that retains more log than the budget allows. A slot of messages is never dropped, since its
         events are in no table: from half of the budget on they are moved into the table while the broker is away."""
-        if not slot or now < self._budget_at:
+        if not slot or now < self._next_budget_check_at:
             return
-        self._budget_at = now + BUDGET_S
+        self._next_budget_check_at = now + BUDGET_S
         retained = self._run(self._steps.slots.retained(slot))
         budget_mb = self._settings.wal_budget_mb
-        if self._messages:
+        if self._reads_messages:
             self._near_budget = retained is not None and over_budget(2 * retained, budget_mb)
             return
         if retained is None or not over_budget(retained, budget_mb):
             return
-        if self.leads:
-            self._lost(f"the WAL budget of {budget_mb} MB was reached", pause_s=BUDGET_PAUSE_S, announce=True)
-        if not drop(self._run, self._steps.slots, slot, retained):
-            self._budget_at = now + BUDGET_PAUSE_S
+        if self.is_leader:
+            self._fall_back_to_polling(f"the WAL budget of {budget_mb} MB was reached", pause_s=BUDGET_PAUSE_S, announce=True)
+        if not drop_slot_over_budget(self._run, self._steps.slots, slot, retained):
+            self._next_budget_check_at = now + BUDGET_PAUSE_S
 
     # Ending
 
-    def end(self) -> None:
-        if self.streaming and self._reading is not None:
-            reading = self._reading
+    def stop(self) -> None:
+        if self.is_streaming and self._reader is not None:
+            reader = self._reader
             now = time.monotonic()
-            self._guard(lambda: reading.store(now))
-        if self._messages and self.phase is Phase.CREATING:
+            self._call_or_fall_back(lambda: reader.store_position(now))
+        if self._reads_messages and self.phase is Phase.CREATING:
             _log.warning(
                 "slot_missing",
                 slot=self._slot,
                 effect="this relay stops while its slot waits for open transactions; events are lost while there is no slot",
                 do="start a relay, or run `bothends schema apply`",
             )
-        self._close()
+        self._close_replication()
         self.phase = Phase.POLLING
-        if self.leads:
+        if self.is_leader:
             self._run(self._steps.leave(self._me))
 
     def abandon(self) -> None:
-        self._close()
+        self._close_replication()
 
 
-def drop(run: Run, slots: SlotSteps, slot: str, retained: int) -> bool:
+def drop_slot_over_budget(run: Run, slots: SlotSteps, slot: str, retained: int) -> bool:
     """Drops a slot whose events are in the outbox table too. Returns False if the server refuses."""
     _log.error(
         "slot_over_budget",
@@ -498,7 +529,7 @@ def drop(run: Run, slots: SlotSteps, slot: str, retained: int) -> bool:
     return True
 
 
-class Leftover:
+class UnusedSlotWatch:
     """Watches a slot that is on record although no live relay uses it. Its events are in the outbox table too, so it can
     be dropped. The slot of ``relay_source="message"`` must never be dropped here, since its events are nowhere else."""
 
@@ -506,17 +537,17 @@ class Leftover:
         self._steps = steps.log(messages=False)
         self._run = run
         self._budget_mb = budget_mb
-        self._watch_at = 0.0
+        self._next_check_at = 0.0
 
-    def watch(self, now: float) -> None:
+    def drop_if_over_budget(self, now: float) -> None:
         """Checks the slot every ``WATCH_S`` seconds, and drops it if it retains more than the budget."""
-        if now < self._watch_at:
+        if now < self._next_check_at:
             return
-        self._watch_at = now + WATCH_S
+        self._next_check_at = now + WATCH_S
         slot, retained = self._run(self._steps.unwanted())
         if not over_budget(retained, self._budget_mb):
             return
-        if drop(self._run, self._steps.slots, slot, retained):
+        if drop_slot_over_budget(self._run, self._steps.slots, slot, retained):
             self._run(self._steps.forget(slot))
         else:
-            self._watch_at = now + BUDGET_PAUSE_S
+            self._next_check_at = now + BUDGET_PAUSE_S
