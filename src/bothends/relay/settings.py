@@ -49,7 +49,7 @@ class RelaySettings:
     """Whether published records are counted by topic, for metrics."""
     runtime_dir: str | None = None
     registry: Registry | None = None
-    """Gives schemas their ids. With None, as in the test kit, each record keeps its schema in a header."""
+    """Gives schemas their ids. With None, as in the test kit, each record carries its schema in a header."""
     keeps: Mapping[str, float | None] = field(default_factory=dict)
     """The seconds for which this application's services keep published events, by source. None: not at all."""
 
