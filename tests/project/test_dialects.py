@@ -78,3 +78,44 @@ def test_the_guide_to_a_store_lists_exactly_the_files_that_name_a_database():
     naming = {name for name, tree in sources(PACKAGE) if any(map(names_a_database, ast.walk(tree)))}
     assert {name for name in naming if not name.startswith(tuple(listed))} == set(), f"add these to {GUIDE.name}"
     assert {one for one in listed if not any(name.startswith(one) for name in naming)} == set(), "take these off the page"
+
+
+NOT_EVERYWHERE = re.compile(r"\bon conflict\b|(?:^|\s)returning\s|::[a-z]|\bcast\(.* as (?!\{type:)[a-z]\w*\)", re.DOTALL)
+"""SQL that only some databases can run. Our SQL is in lower case."""
+MAY_USE = {
+    "stores/common/parked_messages.py:lease_due": "an UPDATE from a locked choice; a store overrides the method",
+    "stores/dialect.py:_written_with_clauses": "the helpers",
+    "stores/dialect.py:on_conflict": "the helpers",
+    "stores/django_connections.py:check_constraints": "runs on PostgreSQL alone",
+    "stores/groups.py:RENEW": "a store overrides GroupRows._renew",
+    "stores/groups.py:_take": "an UPDATE from a locked join; a store overrides the method",
+    "stores/groups.py:store_all": "an UPDATE from a locked join; a store overrides the method",
+    "stores/resend_plan.py:add": "a temporary SQLite file, whichever the store is",
+}
+"""Where shared code has such SQL, with the reason. The list may only become shorter: use the helpers of ``SqlTexts``."""
+
+
+def texts(node: ast.AST, place: str = "") -> Iterator[tuple[str, str]]:
+    """All texts but docstrings, each with the name of its function or constant. An f-string has ``x`` for its values."""
+    if isinstance(node, ast.FunctionDef):
+        place = node.name
+    elif isinstance(node, ast.Assign) and not place:
+        place = ast.unparse(node.targets[0])
+    if isinstance(node, ast.JoinedStr):
+        yield place, "".join(part.value if isinstance(part, ast.Constant) else "x" for part in node.values)
+    elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+        yield place, node.value
+    if not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)):
+        for child in ast.iter_child_nodes(node):
+            yield from texts(child, place)
+
+
+def test_shared_sql_has_what_only_some_databases_can_run_behind_the_helpers():
+    using = {
+        f"{name}:{place}"
+        for name, tree in sources(PACKAGE / "stores")
+        for place, text in texts(tree)
+        if NOT_EVERYWHERE.search(text)
+    }
+    assert using - MAY_USE.keys() == set(), "use insert_new, upsert, change_returning, on_conflict or {type:name}"
+    assert MAY_USE.keys() - using == set(), "these no longer need it: take them off the list"

@@ -12,7 +12,8 @@ from bothends.repairs.audit import Actor, audit
 from bothends.repairs.errors import Refused
 from bothends.service import Service
 from bothends.stores.answered import note_recovery
-from bothends.stores.common.leases import BROKER, broker_stamp
+from bothends.stores.common.leases import broker_stamp
+from bothends.stores.meta import BROKER
 from bothends.stores.operations.relay_processes import relay_processes
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives

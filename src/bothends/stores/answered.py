@@ -41,7 +41,6 @@ __all__ = [
     "note_start",
     "recoveries",
     "retired",
-    "rows_of",
 ]
 
 NEVER = -1.0
@@ -175,11 +174,6 @@ def _reading(row: dated_rows.DatedRow) -> Reading:
     """``oldest`` is the timestamp of a record, which any producer may have set."""
     found = Reading({type_: Stretch(*one[:6]) for type_, one in row.fields[0].items()}, *row.fields[1:3])
     return found if found.oldest is None else found._replace(oldest=min(found.oldest, row.at_s))
-
-
-def rows_of(consumer: int) -> list[str]:
-    """Returns patterns for the consumer's rows in ``meta``."""
-    return [meta.topic_row(kind, consumer, "%") for kind in (meta.READS, meta.ANSWERS, meta.RECOVERED)]
 
 
 def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_rows.DatedRow]]:

@@ -26,7 +26,6 @@ __all__ = [
     "id_name",
     "keep",
     "latest_source",
-    "note_row",
     "shorten_keys",
     "with_effects",
 ]
@@ -69,11 +68,6 @@ class Carried(msgspec.Struct, frozen=True):
 
 NOTE = Carried | list[str]
 """What the row may hold."""
-
-
-def note_row(consumer: int) -> str:
-    """Returns the name of the note's row in ``meta``."""
-    return meta.carried_over_row(consumer)
 
 
 def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False, to_show: bool = False) -> Steps[Carried | None]:

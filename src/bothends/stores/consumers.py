@@ -20,7 +20,6 @@ __all__ = [
     "STALLED_S",
     "WORKER_GONE_S",
     "Recorded",
-    "Seen",
     "applications",
     "band_readers_are_gone",
     "by_name",
@@ -29,7 +28,6 @@ __all__ = [
     "one_of_each_name",
     "recorded",
     "seen",
-    "seen_row",
     "topics_of",
 ]
 

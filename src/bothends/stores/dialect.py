@@ -143,8 +143,6 @@ class AdminSteps(SqlTexts):
     differently."""
 
     dialect: ClassVar[Dialect]
-    blob: ClassVar[str]
-    """The type of bytes, for casts."""
 
     def contains(self, column: str, param: str) -> str:
         """Returns the condition that a column of text or bytes has the parameter, which is of the same type, in it."""

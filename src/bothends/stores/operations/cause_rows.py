@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from bothends.stores.dialect import AdminSteps
+from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.operations.letter_selection import Selection, conditions
 from bothends.stores.operations.queries import listed
@@ -196,11 +196,13 @@ def unix_now(admin: AdminSteps) -> Steps[float]:
 
 def save_hold(admin: AdminSteps, cause: Cause, *, note: str, by: str, until_s: float) -> Steps[bool]:
     """Inside. Puts a cause on hold. Returns False if it has a hold with this note and this end already."""
-    changed = yield admin.sql(
+    changed = yield from admin.upsert(
         """insert into {s}.dead_holds as h (consumer, fingerprint, note, by, until)
-           values (:consumer, :fingerprint, :note, :by, :until)
-           on conflict (consumer, fingerprint) do update set note = excluded.note, by = excluded.by, until = excluded.until
-           where h.note <> excluded.note or h.until <> excluded.until""",
+           values (:consumer, :fingerprint, :note, :by, :until)""",
+        unique="consumer, fingerprint",
+        update="note = excluded.note, by = excluded.by, until = excluded.until "
+        "where h.note <> excluded.note or h.until <> excluded.until",
+        returning=COUNT,
         **cause._asdict(),
         note=note,
         by=by,

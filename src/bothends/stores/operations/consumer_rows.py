@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from bothends.stores.consumers import CONSUMERS_MAX
-from bothends.stores.dialect import AdminSteps
+from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.meta import DATABASE_ID
 from bothends.stores.operations.queries import counted
 from bothends.stores.steps import Steps
@@ -47,9 +47,11 @@ def set_paused(admin: AdminSteps, consumer: int, paused: bool) -> Steps[bool]:
 
 def change_identity(admin: AdminSteps, identity: str) -> Steps[None]:
     """Inside. Gives the database another identity, so that all its consumers have last run in another database."""
-    yield admin.sql(
-        f"insert into {{s}}.meta (name, value) values ('{DATABASE_ID}', :id) "
-        "on conflict (name) do update set value = excluded.value",
+    yield from admin.upsert(
+        f"insert into {{s}}.meta (name, value) values ('{DATABASE_ID}', :id)",
+        unique="name",
+        update="value = excluded.value",
+        returning=COUNT,
         id=identity,
     )
     # A consumer that was carried over, and has not run since, names no database yet.
@@ -68,7 +70,8 @@ def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     ):
         counts[kind] = yield from counted(admin, f"{{s}}.{rows} consumer = :consumer", consumer=consumer)
     lost = yield admin.sql(
-        "select cast(sum(count) as bigint) from {s}.manifests where consumer = :consumer and missing = true", consumer=consumer
+        "select cast(sum(count) as {type:bigint}) from {s}.manifests where consumer = :consumer and missing = true",
+        consumer=consumer,
     )
     return counts | ({"missing": lost.rows[0][0]} if lost.rows[0][0] else {})
 

@@ -350,14 +350,15 @@ def reopen_skipped(admin: AdminSteps, letter_id: int) -> Steps[None]:
 
 def add_skipped(admin: AdminSteps, queue: Queue, position: int) -> Steps[int]:
     """Inside. Copies a parked message to a new dead letter with the reason ``skipped``, and returns its id."""
-    made = yield admin.sql(
+    made = yield from admin.change_returning(
         f"""insert into {{s}}.dead_letters (consumer, owner, reason, fingerprint, error, source, message_id, type,
                    hash, topic, record_log, record_partition, record_offset, timestamp_ms, keyed, key, record_key, position,
                    body, headers, attempts, crashes, redrives, history)
                 select consumer, coalesce((select owner from {{s}}.consumers c where c.id = :consumer), ''), 'skipped',
                    'skipped', error, source, id, type, hash, topic, record_log, record_partition, record_offset,
                    timestamp_ms, keyed, key, record_key, position, body, headers, attempts, crashes, redrives, history
-                from {{s}}.parked where {KEY} and position = :position returning id""",
+                from {{s}}.parked where {KEY} and position = :position""",
+        returning="id",
         **queue._asdict(),
         position=position,
     )

@@ -53,7 +53,7 @@ def decide(
     """Inside. Stores an operator's verdict on one outside call, and its ``result`` if it is completed."""
     yield admin.sql(
         f"update {{s}}.effects set state = :state, decided_by = :verdict, changed_at = {{now}}, result = case "
-        f"when :state = 'completed' then cast(:result as {admin.blob}) else result end where {OF_MESSAGE} and name = :name",
+        f"when :state = 'completed' then cast(:result as {{type:blob}}) else result end where {OF_MESSAGE} and name = :name",
         **message._asdict(),
         name=name,
         state=state,

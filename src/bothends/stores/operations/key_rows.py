@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.parked_messages import KEY
-from bothends.stores.dialect import AdminSteps
+from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.operations.queries import counted, named
 from bothends.stores.rows import unpack_headers
@@ -130,10 +130,12 @@ def is_held_once_locked(admin: AdminSteps, queue: Queue) -> Steps[bool]:
 
 def block(admin: AdminSteps, queue: Queue) -> Steps[None]:
     """Inside. Blocks the key, and makes it due now."""
-    yield admin.sql(
+    yield from admin.upsert(
         "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at) "
-        "values (:consumer, :topic, :keyed, :key, 'retrying', {now}) "
-        "on conflict (consumer, topic, key, keyed) do update set state = 'retrying', next_at = {now}",
+        "values (:consumer, :topic, :keyed, :key, 'retrying', {now})",
+        unique="consumer, topic, key, keyed",
+        update="state = 'retrying', next_at = {now}",
+        returning=COUNT,
         **queue._asdict(),
     )
 
@@ -217,15 +219,15 @@ def record_from(
 def park_letter(admin: AdminSteps, queue: Queue, letter_id: int) -> Steps[None]:
     """Inside. Parks the message of a dead letter, at the position where it first failed."""
     # The hash stays that of the original body, with which copies from the broker's log are compared.
-    yield admin.sql(
-        f"""insert into {{s}}.parked (consumer, topic, keyed, key, position, source, id, type, hash, record_log,
+    yield from admin.insert_new(
+        """insert into {s}.parked (consumer, topic, keyed, key, position, source, id, type, hash, record_log,
                record_partition, record_offset, timestamp_ms, record_key, body, headers, attempts, crashes, redrives,
                dead_letter, reason, error, history)
-           select consumer, topic, :keyed, :key, position, source, message_id, type, coalesce(hash, cast('' as {admin.blob})),
+           select consumer, topic, :keyed, :key, position, source, message_id, type, coalesce(hash, cast('' as {type:blob})),
                record_log, record_partition, record_offset, timestamp_ms, record_key, body, headers, 0, 0, redrives + 1, id,
                reason, error, history
-           from {{s}}.dead_letters where id = :id
-           on conflict do nothing""",
+           from {s}.dead_letters where id = :id""",
+        returning=COUNT,
         **queue._asdict(),
         id=letter_id,
     )

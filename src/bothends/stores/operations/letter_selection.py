@@ -72,4 +72,4 @@ def conditions(admin: AdminSteps, wanted: Selection) -> tuple[str, dict[str, Any
 
 
 def _begins(column: str, parameter: str) -> str:
-    return f"substr({column}, 1, length(cast({parameter} as text))) = {parameter}"
+    return f"substr({column}, 1, length(cast({parameter} as {{type:text}}))) = {parameter}"

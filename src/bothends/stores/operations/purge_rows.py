@@ -77,8 +77,10 @@ _INBOX = _limited(
 )
 _EXPIRED = _limited("inbox", "consumer, id, source", "expires < {unix} order by expires")
 # Without statistics PostgreSQL expects so few rows to pass an equality that it reads the whole table. COALESCE hides it.
-_OF_SOURCE = "coalesce(e.source = cast(:source as text), true)"
-_OF_SERVICE = "(cast(:service as text) is null or e.consumer + 0 in (select id from {s}.consumers where service = :service))"
+_OF_SOURCE = "coalesce(e.source = cast(:source as {type:text}), true)"
+_OF_SERVICE = (
+    "(cast(:service as {type:text}) is null or e.consumer + 0 in (select id from {s}.consumers where service = :service))"
+)
 _GIVEN_IDS = _limited("given_ids", "id, source", _OF_SOURCE + " and given_at < {ago:keep_s} order by given_at")
 _LETTERS = _limited(
     "dead_letters",
@@ -104,7 +106,7 @@ _EFFECTS = _limited(
 _REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
 _RESULTS = _limited("tasks", "id, source", "check_at < {unix} and coalesce(state = 'ended', false) order by check_at")
 _JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:keep_s}")
-_TRENDS = _limited("dead_counts", "id", "hour between 1 and cast({unix} / 3600 as bigint) - 48")
+_TRENDS = _limited("dead_counts", "id", "hour between 1 and cast({unix} / 3600 as {type:bigint}) - 48")
 _HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
 _KEPT = _limited("kept", "id", "source = :source and at < {unix} - :keep_s and manifest is not null order by at, id")
 """A page never goes before an earlier one of the same time: a resend learns from later pages what has overtaken an event."""

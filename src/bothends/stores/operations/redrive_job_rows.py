@@ -107,10 +107,10 @@ def add(
     stop_after_failures: int | None,
 ) -> Steps[int | None]:
     """Inside. Adds a job without dead letters, and returns its number. None if there is a job for this ``request`` already."""
-    made = yield admin.sql(
+    made = yield from admin.insert_new(
         """insert into {s}.redrive_jobs (request, by, reason, fingerprint, decisions, rate, stop_after_failures, at, changed_at)
-           values (:request, :by, :reason, :fingerprint, :decisions, :rate, :failures, {now}, {now})
-           on conflict do nothing returning id""",
+           values (:request, :by, :reason, :fingerprint, :decisions, :rate, :failures, {now}, {now})""",
+        returning="id",
         request=request,
         by=by,
         reason=reason,

@@ -41,8 +41,10 @@ def stored(admin: AdminSteps) -> Steps[dict[str, Retention]]:
 
 def save(admin: AdminSteps, retention: Retention) -> Steps[None]:
     """Inside. Stores the retention of one service."""
-    yield admin.change(
-        "insert into {s}.meta (name, value) values (:name, :value) on conflict (name) do update set value = excluded.value",
+    yield from admin.upsert(
+        "insert into {s}.meta (name, value) values (:name, :value)",
+        unique="name",
+        update="value = excluded.value",
         name=RETENTION + retention.service,
         value=json.dumps(retention),
     )

@@ -35,7 +35,6 @@ _IN = "(select clock_timestamp() + make_interval(secs => cast(:{} as float8)))"
 
 class PostgresqlAdmin(AdminSteps):
     dialect = POSTGRESQL
-    blob = "bytea"
     types: ClassVar[Mapping[str, str]] = {"blob": "bytea"}
     fragments: ClassVar[Mapping[str, str]] = {
         "now": _NOW,

@@ -27,7 +27,6 @@ NOW = "((julianday('now') - 2440587.5) * 86400.0)"
 
 class SqliteAdmin(AdminSteps):
     dialect = SQLITE
-    blob = "blob"
     fragments: ClassVar[Mapping[str, str]] = {
         "now": NOW,
         "unix": NOW,
