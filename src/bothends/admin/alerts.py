@@ -9,12 +9,13 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from bothends.admin.health import HealthFinding, findings
 from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.admin.webhook import Webhook
 from bothends.app import App
 from bothends.config.settings import Settings
@@ -63,7 +64,7 @@ class Alerts:
         self._firing: dict[str, tuple[_Alert, float]] = {}
         """Each alert that is firing, and when its problem was last seen."""
 
-    def look(self, numbers: Mapping[str, Any]) -> None:
+    def look(self, numbers: AppStatus) -> None:
         """Finds the alerts that begin or end with these numbers of ``status.read``. Logs them, and queues them for ``send``."""
         now = self._clock()
         firing = dict(self._firing)
@@ -106,7 +107,7 @@ class Alerts:
             self._services[0],
         )
 
-    def _found(self, numbers: Mapping[str, Any]) -> Iterator[_Alert]:
+    def _found(self, numbers: AppStatus) -> Iterator[_Alert]:
         for finding in findings(numbers, self._hooks):
             settings = self._settings(finding.where)
             if finding.kind in _OF_SOURCES:
@@ -124,7 +125,7 @@ class Alerts:
 
     def _tell(self, alert: _Alert, state: str, since_s: float) -> None:
         one = alert.finding
-        told: dict[str, Any] = {
+        told = {
             "id": alert.id,
             "kind": one.kind,
             "where": one.where,
@@ -145,7 +146,7 @@ class Alerts:
             self._webhooks[url].add({"state": state, "app": self._app.name, **told, "text": text})
 
 
-def _of_outbox(outbox: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
+def _of_outbox(outbox: OutboxStatus, settings: Settings) -> Iterator[_Alert]:
     behind = outbox["relays"] and outbox["in_log_bytes"] is None and (outbox["oldest_age_s"] or 0) > _BACKLOG_S
     if behind and (what := _slow(outbox["waiting"], outbox["drain_s"], settings)):
         yield _Alert(
@@ -160,7 +161,7 @@ def _of_outbox(outbox: Mapping[str, Any], settings: Settings) -> Iterator[_Alert
         )
 
 
-def _of_consumer(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]:
+def _of_consumer(one: ConsumerStatus, settings: Settings) -> Iterator[_Alert]:
     name = one["consumer"]
     whose = (one["owner"], one["runbook"] or "")
     for cause in one["causes"]:
@@ -176,7 +177,7 @@ def _of_consumer(one: Mapping[str, Any], settings: Settings) -> Iterator[_Alert]
         yield _Alert(HealthFinding(name, what, fix, "slow_drain", None, *whose), after_s)
 
 
-def _of_sources(one: Mapping[str, Any], problems: list[Problem], settings: Settings) -> Iterator[_Alert]:
+def _of_sources(one: ConsumerStatus, problems: list[Problem], settings: Settings) -> Iterator[_Alert]:
     """Missing events fire at once, since the worker has waited for them already. A manifest may only have been overtaken."""
     name = one["consumer"]
     for what, fix, kind, since_s, subject in problems:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
 
+from bothends.admin.status_types import ConsumerStatus
 from bothends.brokers.contract import Broker, Lag, queues_for
 from bothends.core.display import amount
 from bothends.errors import PublishError
@@ -22,7 +22,7 @@ _YOUNG_S = 60.0
 """Seconds of waiting below which the broker is not asked for a retention."""
 
 
-def unread(admin: AdminSteps, consumer: Mapping[str, Any], declared: Consumer) -> Steps[list[str]]:
+def unread(admin: AdminSteps, consumer: ConsumerStatus, declared: Consumer) -> Steps[list[str]]:
     """Returns the consumer's bands that its workers do not read. ``consumer`` has its numbers."""
     high, _, low = declared.bands
     if consumer["worker_seen_age_s"] is None:

@@ -10,6 +10,7 @@ import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from bothends.admin.status_types import DeadLetterCounts
 from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.display import users_line
 from bothends.core.message_names import TASK_TYPE, is_cause_of
@@ -92,7 +93,7 @@ def _moment(unix_s: float) -> str:
     return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def of_consumer(admin: AdminSteps, consumer: int) -> Steps[dict[str, Any]]:
+def of_consumer(admin: AdminSteps, consumer: int) -> Steps[DeadLetterCounts]:
     """Returns what ``status`` tells about a consumer's dead letters. The counts are of all causes, and ``oldest_dead_age_s``
     is of those that are not on hold. ``causes`` lists the 100 newest."""
     totals, newest = yield from cause_rows.of_consumer(admin, consumer, _LISTED_MAX)

@@ -30,7 +30,6 @@ __all__ = [
     "detach",
     "forget",
     "forgettable",
-    "last_pause",
     "of_worker",
     "set_paused",
     "unhandled_work",

@@ -15,7 +15,7 @@ from bothends.stores.troubles import Trouble
 __all__ = ["losses"]
 
 
-def losses(console: Console, service: Service, database: Database, unknown: list[HealthFinding]) -> list[dict[str, str]]:
+def losses(console: Console, service: Service, database: Database, unknown: list[HealthFinding]) -> list[Trouble]:
     """Returns a trouble if a failover has lost events of the last seven days, or may have. Adds to ``unknown`` if the broker
     does not tell."""
     stored = [one for one in database.ask(receipts.stored(database.store.admin)) if one.age_s < KEPT_S]
@@ -42,5 +42,5 @@ def losses(console: Console, service: Service, database: Database, unknown: list
             f"a failover or a restore of the broker {what}",
             ("" if lost else "a synchronous standby has lost nothing; else ")
             + "add what is missing again, from the business rows; this stays for seven days",
-        )._asdict()
+        )
     ]

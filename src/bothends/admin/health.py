@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, Self
+from collections.abc import Sequence
+from typing import Literal, NamedTuple, Self
 
 from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.status_types import (
+    AppStatus,
+    ConsumerNumbers,
+    ConsumerStatus,
+    Finding,
+    HourCounts,
+    OutboxNumbers,
+    RelayStatus,
+    SlotStatus,
+)
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
 from bothends.core.schedule import LATE_S
@@ -41,7 +51,8 @@ ALLOWS = (
 
 DUPLICATES_MIN, DUPLICATES_SHARE = 100, 0.1
 """Fewer duplicates, or a smaller share of them, are normal."""
-_DUPLICATES = (
+_Duplicate = Literal["copies", "redelivered"]
+_DUPLICATES: tuple[tuple[_Duplicate, str, str], ...] = (
     (
         "copies",
         "they stand in the topic more than once",
@@ -71,18 +82,38 @@ class _Finding(NamedTuple):
 class HealthFinding(_Finding):
     """A problem, whose ``fix`` names commands as this project types them, also in JSON and in alerts."""
 
-    def __new__(cls, where: str, what: str, fix: str, *rest: Any, **named: Any) -> Self:
-        return super().__new__(cls, where, what, hint(fix), *rest, **named)
+    def __new__(
+        cls,
+        where: str,
+        what: str,
+        fix: str,
+        kind: str = "other",
+        since_s: float | None = None,
+        owner: str = "",
+        runbook: str = "",
+    ) -> Self:
+        return super().__new__(cls, where, what, hint(fix), kind, since_s, owner, runbook)
+
+    def as_json(self) -> Finding:
+        return {
+            "where": self.where,
+            "what": self.what,
+            "fix": self.fix,
+            "kind": self.kind,
+            "since_s": self.since_s,
+            "owner": self.owner,
+            "runbook": self.runbook,
+        }
 
 
-def findings(numbers: Mapping[str, Any], hooks: StatusHooks) -> list[HealthFinding]:
+def findings(numbers: AppStatus, hooks: StatusHooks) -> list[HealthFinding]:
     """Returns the findings about everything that ``status.read`` has read."""
     found = []
     for outbox in numbers["outboxes"]:
         found += of_outbox(f"outbox {outbox['name']}", outbox) if "error" not in outbox else []
     for consumer in numbers["consumers"]:
         found += of_consumer(consumer, hooks.problems(consumer))
-    return found + [HealthFinding(**one) for one in (*numbers.get("left_behind", ()), *numbers["unknown"])]
+    return found + [HealthFinding(**one) for one in (*numbers["left_behind"], *numbers["unknown"])]
 
 
 def unreachable(where: str, what: str) -> HealthFinding:
@@ -90,13 +121,13 @@ def unreachable(where: str, what: str) -> HealthFinding:
     return HealthFinding(where, what, "see that it is up and that `bothends config` shows the right URL", "unreachable")
 
 
-def _with_troubles(name: str, status: Mapping[str, Any], found: list[HealthFinding]) -> list[HealthFinding]:
+def _with_troubles(name: str, status: OutboxNumbers | ConsumerNumbers, found: list[HealthFinding]) -> list[HealthFinding]:
     """Puts first what workers or relays say themselves, unless a finding of that kind is there already."""
     kinds = {one.kind for one in found}
     return [HealthFinding(name, **trouble) for trouble in status["troubles"] if trouble["kind"] not in kinds] + found
 
 
-def of_outbox(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
+def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
     """Returns the findings about one outbox."""
     found = []
     oldest = status["oldest_age_s"] or 0.0
@@ -168,7 +199,7 @@ def of_outbox(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     return _with_troubles(name, status, found)
 
 
-def _polls(name: str, relay: Mapping[str, Any]) -> list[HealthFinding]:
+def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
     """Finds a relay that should read the write-ahead log but polls the table.
 
     It is no finding while another relay reads the log, did so a moment ago, or is the cause: that relay's own state says
@@ -193,7 +224,7 @@ def _polls(name: str, relay: Mapping[str, Any]) -> list[HealthFinding]:
     ]
 
 
-def _slot(name: str, slot: Mapping[str, Any], relays: Sequence[Mapping[str, Any]]) -> list[HealthFinding]:
+def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[HealthFinding]:
     """Finds a slot that the server is about to drop, or that retains log which none of the live ``relays`` reads."""
     which = slot["slot"]
     retained = slot["retained_bytes"] or 0
@@ -234,7 +265,7 @@ def _slot(name: str, slot: Mapping[str, Any], relays: Sequence[Mapping[str, Any]
         )
     # Reported even if it retains little, since that only grows.
     if ("message" if messages else "wal") not in [relay["wants"] for relay in relays]:
-        drops = "relay " + " or ".join(str(relay["name"]) for relay in relays[:3]) + " drops it"
+        drops = "relay " + " or ".join(relay["name"] for relay in relays[:3]) + " drops it"
         goes = (
             "start a relay with relay_source = message; what is added as a message waits until then"
             if messages
@@ -250,7 +281,7 @@ def _slot(name: str, slot: Mapping[str, Any], relays: Sequence[Mapping[str, Any]
     return []
 
 
-def of_consumer(status: Mapping[str, Any], problems: Sequence[Problem] = ()) -> list[HealthFinding]:
+def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> list[HealthFinding]:
     """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
     found = []
@@ -354,11 +385,15 @@ def of_consumer(status: Mapping[str, Any], problems: Sequence[Problem] = ()) -> 
             )
         )
     if status["paused"]:
-        pause = status["pause"] or {}
+        pause = status["pause"]
         why = f", by {pause['by']}: {pause['reason']}".removesuffix(": ") if pause else ""
         found.append(
             HealthFinding(
-                name, f"the consumer is paused{why}", f"`bothends consumers resume {name}`", "paused", pause.get("age_s")
+                name,
+                f"the consumer is paused{why}",
+                f"`bothends consumers resume {name}`",
+                "paused",
+                pause["age_s"] if pause else None,
             )
         )
     for lost in status["topics_lost"]:
@@ -376,7 +411,7 @@ def of_consumer(status: Mapping[str, Any], problems: Sequence[Problem] = ()) -> 
     ]
 
 
-def _stalled(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
+def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     """Finds workers that are alive and get nowhere."""
     error = status.get("stalled_by")
     since_s = status.get("stalled_s")
@@ -415,7 +450,7 @@ def _stalled(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     return []
 
 
-def _of_job(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
+def _of_job(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     """Finds a job that does not run at its planned times."""
     job = status["job"]
     if not status["worker_alive"]:
@@ -451,7 +486,7 @@ def _of_job(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
     return []
 
 
-def _misspelt(name: str, status: Mapping[str, Any]) -> list[HealthFinding]:
+def _misspelt(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     """Finds a handler that has never had an event, while a type of nearly the same name is ignored. Ignored types alone are
     no finding: a consumer may wait for one rare type of a shared topic."""
     never = status.get("never_received_types", ())
@@ -483,7 +518,7 @@ def _alike(one: str, other: str) -> bool:
     return slip and not any(map(str.isdigit, one + other))
 
 
-def _duplicates(name: str, hours: Sequence[Mapping[str, int]]) -> list[HealthFinding]:
+def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthFinding]:
     """Finds a high share of duplicates in the last two hours, if it is twice as high as before. Latest ``hours`` first."""
     found = []
     recent = [hour for hour in hours if hour["hour"] >= hours[0]["hour"] - 1]
@@ -496,6 +531,6 @@ def _duplicates(name: str, hours: Sequence[Mapping[str, int]]) -> list[HealthFin
     return found
 
 
-def _share(hours: Sequence[Mapping[str, int]], kind: str) -> float:
+def _share(hours: Sequence[HourCounts], kind: _Duplicate) -> float:
     received = sum(hour["handled"] + hour["copies"] + hour["redelivered"] for hour in hours)
     return sum(hour[kind] for hour in hours) / max(1, received)

@@ -6,10 +6,11 @@ green by mistake. ``wiring.status_hooks`` returns those of the package.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from bothends.admin.console import Console, Database
+from bothends.admin.status_types import ConsumerStatus
 from bothends.service import Consumer
 
 __all__ = ["Problem", "StatusHooks"]
@@ -30,20 +31,20 @@ class StatusHooks:
     """Adds nothing; a feature overrides the hooks. They have no state, and any thread may call them."""
 
     def add_numbers(
-        self, consumer: dict[str, Any], database: Database, declared: Consumer | None, *, has_positions: bool
+        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         """Fills in ``verified`` and ``not_verified``, and may remove from ``topics_lost``. Raises as ``Database.ask`` does."""
 
     def add_troubles(
-        self, console: Console, consumers: Sequence[tuple[dict[str, Any], Database]], outboxes: Sequence[Database]
+        self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
     ) -> dict[str, str]:
         """Adds the ``troubles`` of consumers that show only beside the outboxes. Returns, by place, what could not be read."""
         return {}
 
-    def problems(self, consumer: Mapping[str, Any]) -> list[Problem]:
+    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
         """Returns the problems in what ``add_numbers`` has added."""
         return []
 
-    def gauges(self, consumer: Mapping[str, Any]) -> dict[str, float]:
+    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
         """Returns, by metric, the gauges for what ``add_numbers`` has added."""
         return {}

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from bothends.admin.status_types import JobStatus
 from bothends.core.schedule import Schedule
 from bothends.stores.common.sequences import SequenceSteps
 from bothends.stores.consumers import by_name, recorded
@@ -14,7 +13,7 @@ from bothends.stores.steps import Steps
 __all__ = ["job_status"]
 
 
-def job_status(admin: AdminSteps, name: str, schedule: Schedule) -> Steps[dict[str, Any]]:
+def job_status(admin: AdminSteps, name: str, schedule: Schedule) -> Steps[JobStatus]:
     """Returns the planned times of the last successful run, of the open one, and of the next one."""
     row = by_name((yield from recorded(admin.table)), name)
     number = 0 if row is None else row.id

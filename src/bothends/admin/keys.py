@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from bothends.admin.console import Console
-from bothends.admin.troubles import crashes_of
 from bothends.asking.reply_rows import reply_row
 from bothends.codecs.requests import REPLY_TO, failure
 from bothends.config.resolving import need_source
@@ -24,6 +23,7 @@ from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.key_rows import Head, Queue
 from bothends.stores.operations.queries import COUNT_MAX
+from bothends.stores.operations.start_markers import crashed_with
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -159,7 +159,7 @@ def skip(
         yield from dead_letter_rows.mark_skipped(admin, found.held_by)
     else:
         head = yield from key_rows.lock_head(admin, found.queue)
-        crashed = [] if head is None else (yield from crashes_of(admin, found.queue.consumer, head.source, head.id))
+        crashed = [] if head is None else (yield from crashed_with(admin, found.queue.consumer, head.source, head.id))
         if found.state == "retrying" and (head is None or not (head.failures or crashed)):
             return "its first message has not failed, so nothing was skipped"  # usually another operator has just skipped it
         if head is not None:

@@ -7,14 +7,15 @@ import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import closing
-from typing import Any
+from typing import NamedTuple
 
 from bothends.admin import status
 from bothends.admin.console import Console
 from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
+from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.app import App
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
@@ -37,6 +38,16 @@ SOON_S = 120.0
 _log = logs.get("metrics")
 
 
+class _More(NamedTuple):
+    """The numbers of a consumer that only gauges need."""
+
+    due: int
+    due_keys: int
+    dead_by_reason: dict[str, int]
+    running: int
+    busy_workers: int
+
+
 class DatabaseMetrics:
     """Reads an application's gauges for any number of threads, but one reading at a time, and only when asked."""
 
@@ -49,7 +60,7 @@ class DatabaseMetrics:
         self._clock = clock
         self._down: Values = {("database_up", one.name): [0] for one in app.chosen(service)}
         self._values: Values = self._down
-        self._numbers: Mapping[str, Any] = {}
+        self._numbers = status.unread(app.name, [])
         self._read_at = -math.inf
         self._lock = threading.Lock()
         self._reading: threading.Thread | None = None
@@ -59,13 +70,13 @@ class DatabaseMetrics:
         client()
         return text(self._values if self._fresh() else self._down)
 
-    def numbers(self) -> Mapping[str, Any]:
+    def numbers(self) -> AppStatus:
         """Returns the answer of ``status.read`` from the same reading. If there is none, that is its only problem."""
         return self._numbers if self._fresh() else self._unread(f"no answer within {WAIT_S:g} s")
 
-    def _unread(self, why: str) -> dict[str, Any]:
+    def _unread(self, why: str) -> AppStatus:
         finding = unreachable(self._app.name, f"a database or broker cannot be read: {why}")
-        return {"outboxes": [], "consumers": [], **status.unread([finding])}
+        return status.unread(self._app.name, [finding])
 
     def _fresh(self) -> bool:
         """Reads again if that is due. Returns False if that takes too long, and the last reading is too old."""
@@ -91,7 +102,7 @@ class DatabaseMetrics:
         self._read_at = self._clock()
 
 
-def gauges(console: Console, numbers: Mapping[str, Any], hooks: StatusHooks) -> Values:
+def gauges(console: Console, numbers: AppStatus, hooks: StatusHooks) -> Values:
     """Returns the gauges for what ``status.read`` has read. An unknown number is left out, since 0 would mean all is well."""
     found: dict[Series, float] = {}
     for outbox in numbers["outboxes"]:
@@ -106,12 +117,12 @@ def gauges(console: Console, numbers: Mapping[str, Any], hooks: StatusHooks) -> 
             else next(one for one in console.app.services if name.startswith(console.prefix(one)))
         )
         more = database.ask(_more(database.store.admin, consumer["group"], declared.timeout_s if declared is not None else 0.0))
-        found |= _of_consumer(consumer | more, hooks)
+        found |= _of_consumer(consumer, more, hooks)
     return {series: [float(value)] for series, value in found.items()}
 
 
-def _of_outbox(outbox: Mapping[str, Any]) -> dict[Series, float]:
-    plain = {
+def _of_outbox(outbox: OutboxStatus) -> dict[Series, float]:
+    plain: dict[str, float] = {
         "relays_alive": len(outbox["relays"]),
         "outbox_pending": outbox["waiting"] + outbox["held"] + outbox["delayed_due"],
         "outbox_oldest_age_seconds": outbox["oldest_age_s"] or 0,
@@ -131,10 +142,10 @@ def _of_outbox(outbox: Mapping[str, Any]) -> dict[Series, float]:
     return {**topics, **{(metric, outbox["name"]): value for metric, value in plain.items()}}
 
 
-def _of_consumer(one: Mapping[str, Any], hooks: StatusHooks) -> dict[Series, float]:
+def _of_consumer(one: ConsumerStatus, more: _More, hooks: StatusHooks) -> dict[Series, float]:
     name = one["consumer"]
     job = one.get("job")
-    plain = {
+    plain: dict[str, float] = {
         "consumer_alive": one["worker_alive"],
         "consumer_paused": one["paused"],
         "parked_messages": one["parked"],
@@ -152,29 +163,28 @@ def _of_consumer(one: Mapping[str, Any], hooks: StatusHooks) -> dict[Series, flo
         plain["job_late_seconds"] = job["late_s"]
         # A job's plan begins at its first start, so one that has never been started needs a worker too.
         due = one["worker_seen_age_s"] is None or (job["next_in_s"] <= SOON_S and not job["open"])
-        plain |= _work(one, due, due)
+        plain |= _work(one, more, due, due)
     else:
         plain["broker_up"] = one["lag"] is not None or "uncounted" in one
         if one["lag"] is not None:
-            plain |= _work(one, one["lag"], one["lag_shares"])
+            plain |= _work(one, more, one["lag"], one["lag_shares"])
             plain["consumer_lag"] = one["lag"]
             plain["consumer_drain_seconds"] = math.inf if one["drain_s"] is None else one["drain_s"]
     found: dict[Series, float] = {(metric, name): value for metric, value in plain.items()}
     found["consumer_info", name, one["owner"], one["runbook"] or ""] = 1
-    for reason, count in {"handler_error": 0, **one["dead_by_reason"]}.items():
+    for reason, count in {"handler_error": 0, **more.dead_by_reason}.items():
         found["dead_letters", name, reason] = count
     return found
 
 
-def _work(one: Mapping[str, Any], waiting: int, shares: int) -> dict[str, int]:
+def _work(one: ConsumerStatus, more: _More, waiting: int, shares: int) -> dict[str, int]:
     """A running message is part of the lag or of the due ones until its commit, so it is not added. But a queue's count and
     the lag of an ``at_most_once`` consumer leave it out."""
-    work = max(0 if one["paused"] else waiting + one["due"], one["running"])
-    return {"consumer_work": work, "consumer_useful_workers": min(work, max(shares + one["due_keys"], one["busy_workers"]))}
+    work = max(0 if one["paused"] else waiting + more.due, more.running)
+    return {"consumer_work": work, "consumer_useful_workers": min(work, max(shares + more.due_keys, more.busy_workers))}
 
 
-def _more(admin: AdminSteps, group: str, timeout_s: float) -> Steps[dict[str, Any]]:
-    """Reads the numbers of a consumer that only gauges need."""
+def _more(admin: AdminSteps, group: str, timeout_s: float) -> Steps[_More]:
     row = next((one for one in (yield from recorded(admin.table)) if one.group == group), None)
     number = 0 if row is None else row.id
     due_keys, due = yield from consumer_counts.due(admin, number, SOON_S)
@@ -184,10 +194,10 @@ def _more(admin: AdminSteps, group: str, timeout_s: float) -> Steps[dict[str, An
     # Workers carry on redrive jobs, so an unfinished one must keep a worker alive.
     with_jobs = yield from consumer_counts.redriving(admin, _JOBS_MAX)
     redriving = int(row is not None and not row.names.isdisjoint(with_jobs))
-    return {
-        "due": max(due, redriving),
-        "due_keys": max(due_keys, redriving),
-        "dead_by_reason": dead,
-        "running": len({message for one in markers for message in one.messages}),
-        "busy_workers": len({one.worker for one in markers}),
-    }
+    return _More(
+        due=max(due, redriving),
+        due_keys=max(due_keys, redriving),
+        dead_by_reason=dead,
+        running=len({message for one in markers for message in one.messages}),
+        busy_workers=len({one.worker for one in markers}),
+    )

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from bothends.admin.console import Console
+from bothends.admin.status_types import AppStatus, ConsumerStatus, ForecastStatus
 from bothends.errors import PublishError
 
 __all__ = ["Forecast", "History", "forecasts", "totals"]
@@ -24,15 +25,24 @@ class Forecast(NamedTuple):
     what: str
     in_s: float
 
+    def as_json(self) -> ForecastStatus:
+        return {"where": self.where, "what": self.what, "in_s": self.in_s}
 
-def totals(numbers: Mapping[str, Any]) -> dict[str, int | None]:
+
+def totals(numbers: AppStatus) -> dict[str, int | None]:
     """Returns the sums over all outboxes and consumers. A sum is None if a server that it needs does not answer."""
     if any("error" in outbox for outbox in numbers["outboxes"]):
         return dict.fromkeys(("waiting", "lag", "parked_keys", "dead"))
-    parts = {name: [consumer[name] for consumer in numbers["consumers"]] for name in ("lag", "parked_keys", "dead")}
-    parts["waiting"] = [outbox["waiting"] + outbox["held"] for outbox in numbers["outboxes"]]
-    parts["waiting"] += [outbox["debezium"]["unconfirmed"] for outbox in numbers["outboxes"] if outbox.get("debezium")]
-    return {name: None if None in values else sum(values) for name, values in parts.items()}
+    consumers = numbers["consumers"]
+    outboxes = [outbox for outbox in numbers["outboxes"] if "error" not in outbox]
+    parts: dict[str, list[int | None]] = {
+        "lag": [consumer["lag"] for consumer in consumers],
+        "parked_keys": [consumer["parked_keys"] for consumer in consumers],
+        "dead": [consumer["dead"] for consumer in consumers],
+        "waiting": [outbox["waiting"] + outbox["held"] for outbox in outboxes],
+    }
+    parts["waiting"] += [debezium["unconfirmed"] for outbox in outboxes if (debezium := outbox["debezium"])]
+    return {name: None if None in values else sum(one for one in values if one is not None) for name, values in parts.items()}
 
 
 class History:
@@ -41,11 +51,13 @@ class History:
     def __init__(self) -> None:
         self._samples: deque[tuple[float, dict[tuple[str, str], int | None]]] = deque()
 
-    def add(self, now_s: float, numbers: Mapping[str, Any]) -> None:
+    def add(self, now_s: float, numbers: AppStatus) -> None:
         if self._samples and now_s - self._samples[-1][0] < _APART_S:
             return
         values = {(name, ""): value for name, value in totals(numbers).items()}
-        values |= {(name, one["consumer"]): one[name] for one in numbers["consumers"] for name in ("lag", "parked")}
+        for one in numbers["consumers"]:
+            values["lag", one["consumer"]] = one["lag"]
+            values["parked", one["consumer"]] = one["parked"]
         self._samples.append((now_s, values))
         while self._samples[0][0] < now_s - _KEPT_S:
             self._samples.popleft()
@@ -68,13 +80,13 @@ class History:
         return (d - a) / length_s if a < b < c < d or a > b > c > d else None
 
 
-def forecasts(console: Console, numbers: Mapping[str, Any], history: History) -> list[Forecast]:
+def forecasts(console: Console, numbers: AppStatus, history: History) -> list[Forecast]:
     """Returns the limits that consumers reach within two days at the present rates, the nearest first."""
     found = [one for consumer in numbers["consumers"] for one in _of_consumer(console, consumer, history)]
     return sorted((one for one in found if one.in_s <= _SOON_S), key=lambda one: one.in_s)
 
 
-def _of_consumer(console: Console, status: Mapping[str, Any], history: History) -> Iterator[Forecast]:
+def _of_consumer(console: Console, status: ConsumerStatus, history: History) -> Iterator[Forecast]:
     name = status["consumer"]
     if (declared := console.declared(name)) is None:
         return

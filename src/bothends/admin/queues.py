@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from bothends.admin import troubles
 from bothends.admin.console import Console
+from bothends.admin.status_types import ConsumerStatus
 from bothends.admin.topics import declared, has_manifests, in_use
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
 from bothends.brokers.log.broker import RecordsBroker
@@ -157,7 +159,7 @@ def resources(console: Console, service: str | None, note: Callable[[str], objec
     return found
 
 
-def backlog(consumer: dict[str, Any], broker: Broker) -> float:
+def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
     """Adds ``lag`` and ``troubles`` to a consumer's numbers, or ``uncounted`` if the broker does not count. Returns the age of
     the oldest message, or 0 if that is unknown. Raises PublishError if the broker does not answer."""
     states: list[QueueState] = []
@@ -187,7 +189,7 @@ def backlog(consumer: dict[str, Any], broker: Broker) -> float:
         consumer["uncounted"] = True
     else:
         consumer["lag"] = consumer["lag_shares"] = sum(one.waiting or 0 for one in states)
-    consumer["troubles"] += [one._asdict() for one in found]
+    consumer["troubles"] += map(troubles.as_json, found)
     return max((one.oldest_s or 0.0 for one in states), default=0.0)
 
 

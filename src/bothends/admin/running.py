@@ -7,7 +7,8 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from bothends.admin.console import Console, Database
-from bothends.core.capped_counts import at_least, with_capped
+from bothends.admin.status_types import ConsumerStatus, Run
+from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import amount, shown
 from bothends.core.start_markers import LONG_S, goes_on
 from bothends.service import Consumer
@@ -16,7 +17,6 @@ from bothends.stores.consumers import Recorded, by_name
 
 __all__ = ["add_to_status", "longest_first", "runs", "traced", "which"]
 
-Run = dict[str, Any]
 _LONGEST_SHOWN, _AMONG_MAX = 5, 100
 _UNDECLARED_S = 3_600.0
 """Stands for the timeout of a consumer that has left the code."""
@@ -32,7 +32,7 @@ def runs(console: Console, database: Database, consumer: str | None = None, serv
 
 
 def add_to_status(
-    console: Console, database: Database, own: dict[Recorded, Consumer | None], rows: list[dict[str, Any]]
+    console: Console, database: Database, own: dict[Recorded, Consumer | None], rows: list[ConsumerStatus]
 ) -> None:
     """Adds to the status of each consumer how many runs it has, and the longest of its long ones."""
     found, is_cut = _read(console, database, own)
@@ -40,13 +40,20 @@ def add_to_status(
         mine = [one for one in found if one["consumer"] == row["consumer"]]
         row["running"] = at_least(len(mine), is_cut)
         row["long_runs"] = [one for one in mine[:_LONGEST_SHOWN] if one["age_s"] >= LONG_S]
-        row["capped"] = with_capped(row)["capped"]
+        row["capped"] = capped_names(row)
 
 
 def traced(console: Console, database: Database, event_id: str) -> list[dict[str, Any]]:
     """Returns the long runs of one event, as entries of its trace."""
     return [
-        {"where": "running", "at": one["began_at"], **{name: one[name] for name in ("consumer", "source", "attempt", "worker")}}
+        {
+            "where": "running",
+            "at": one["began_at"],
+            "consumer": one["consumer"],
+            "source": one["source"],
+            "attempt": one["attempt"],
+            "worker": one["worker"],
+        }
         for one in runs(console, database)
         if one["message_id"] == event_id and one["age_s"] >= LONG_S and one["worker_alive"]
     ]
@@ -94,13 +101,13 @@ def _run(consumer: str, marker: Begun) -> Run:
     after_s = call.after_s if call else 0.0
     return {
         "consumer": consumer,
-        "name": call and call.name,
+        "name": call.name if call else None,
         "key": shown(call.key) if call else None,
         "source": source,
         "message_id": id,
         "messages": call.messages if call else len(names),
         "one_of": [one for _, one in names[:_AMONG_MAX]] if id is None else [],
-        "attempt": call and call.attempt,
+        "attempt": call.attempt if call else None,
         "began_at": f"{datetime.fromisoformat(marker.opened_at) + timedelta(seconds=after_s):%Y-%m-%dT%H:%M:%S.%fZ}",
         "age_s": round(max(0.0, marker.age_s - after_s), 1),
         "worker": marker.worker,

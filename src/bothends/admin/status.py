@@ -11,20 +11,36 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from datetime import datetime
 from functools import partial
-from typing import Any
+from typing import overload
 
 from bothends.admin import bands, causes, failovers, queues, running, troubles, warnings
 from bothends.admin.console import Console, Database, WrongTables
-from bothends.admin.consumers import last_pause
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.jobs import job_status
 from bothends.admin.left_behind import left_behind
+from bothends.admin.status_types import (
+    AppStatus,
+    ConsumerNumbers,
+    ConsumerStatus,
+    DebeziumStatus,
+    ExclusiveRun,
+    LoopStatus,
+    LostTopic,
+    OptionalFields,
+    OutboxCounts,
+    OutboxNumbers,
+    OutboxStatus,
+    RelayStatus,
+    SlotStatus,
+    TopicStatus,
+    UnreadOutbox,
+)
 from bothends.brokers.contract import Broker, Lag
 from bothends.codecs.manifests import group_for
 from bothends.config.urls import mask
 from bothends.core.capacity import drain_s, rate_per_s
-from bothends.core.capped_counts import at_least, with_capped
+from bothends.core.capped_counts import at_least, capped_names
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.events import queue_of
 from bothends.service import Consumer, Service
@@ -40,6 +56,7 @@ from bothends.stores.consumers import (
 )
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts, losses, outbox_counts, start_markers
+from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import OUTBOX, Noted, Trouble, noted, unreadable
@@ -52,89 +69,126 @@ _LOOKED_MAX = 3
 _TABLES_FIX = "`bothends schema status` shows the details"
 
 
-def read(console: Console, service: str | None, hooks: StatusHooks) -> dict[str, Any]:
-    """Returns ``outboxes``, ``consumers``, ``abandoned`` groups, what is ``left_behind``, ``warnings``, and what is ``unread``.
-    Consumers that only ``inbox.add`` has used are ``loops``: they have neither lag nor workers."""
-    app = console.app
-    seen = set[int]()
-    loops = list[dict[str, Any]]()
-    outboxes = list[dict[str, Any]]()
-    consumers = list[dict[str, Any]]()
-    unknown = list[HealthFinding]()
-    warned = list[HealthFinding]()
-    brokers = list[Broker]()
-    databases = dict[str, Database]()
-    read_from = list[Database]()
-    left = list[HealthFinding]()
-    for one in app.chosen(service):
-        try:
-            database = console.database(one)
-            admin = database.store.admin
-            outbox = {} if id(database) in seen else database.ask(outbox_status(admin))
-            if outbox:
-                outbox["troubles"] += failovers.losses(console, one, database, unknown)
-                namesakes, strangers = _left_in(console, database, service)
-                left = left + namesakes
-                warned = warned + strangers
-            mine = _consumers_of(console, one, database, hooks)
-            loops += database.ask(_loops(admin, one.name))
-            ours = {name: app.full_name(c) for c in app.declared(one.name) for name in console.names(c)}
-            places = {**ours, one.name: one.name} | ({OUTBOX: f"outbox {one.name}"} if outbox else {})
-            warned += database.ask(warnings.stored(admin, places))
-            warned += warnings.declared(app.settings[one.name].group_prefix, app.declared(one.name))
-        except BothendsError as error:
-            outboxes.append({"name": one.name, "error": str(error), "wrong_tables": isinstance(error, WrongTables)})
-            unknown.append(
-                HealthFinding(one.name, str(error), _TABLES_FIX, "tables")
-                if isinstance(error, WrongTables)
-                else unreachable(one.name, str(error))
-            )
-            continue
-        if outbox:
-            seen.add(id(database))
-            read_from.append(database)
-            outboxes.append({"name": one.name, "database": mask(database.store.url), **outbox})
-        reading = any(consumer["topics"] for consumer in mine)
-        broker = console.broker_or_none(one) if reading else None
-        if broker is not None:
-            brokers.append(broker)
-        elif reading:
-            url = mask(app.settings[one.name].broker_url or "")
-            silent = f"the broker {url or '(none configured)'} does not answer, so the lag is unknown"
-            unknown += [] if any(said.what == silent for said in unknown) else [unreachable(one.name, silent)]
-        for consumer in mine:
-            declared = console.declared(consumer["consumer"]) if consumer["declared"] else None
-            consumer["runbook"] = declared.runbook if declared is not None else None
-            consumer["never_received_types"] = sorted(
-                set(declared.handlers if declared is not None else ()) - set(consumer["received_types"])
-            )
-            if not consumer["topics"]:
-                consumer |= {"lag": 0, "lag_shares": 0, "drain_s": 0.0}
-            elif broker is not None:
-                add = _add_lag if broker.features.positions else _add_backlog
-                add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
-                if declared is None:
-                    _advise_forgetting(consumer)
-                elif declared.bands:
-                    _add_bands(consumer, declared, database, broker, unknown)
-        consumers += mine
-        databases |= {consumer["consumer"]: database for consumer in mine}
-    placed = [(consumer, databases[consumer["consumer"]]) for consumer in consumers]
-    unknown += [unreachable(where, what) for where, what in hooks.add_troubles(console, placed, read_from).items()]
-    names = {name for consumer in app.declared() for name in console.names(consumer)}
-    names |= {consumer["group"] for consumer in consumers if consumer["consumer"] in names}
-    names |= set(map(group_for, names))
-    abandoned = _abandoned(brokers, names, unknown)
+def read(console: Console, service: str | None, hooks: StatusHooks) -> AppStatus:
+    """Returns ``outboxes``, ``consumers``, ``abandoned`` groups, what is ``left_behind``, ``warnings``, and what is
+    ``unknown``. Consumers that only ``inbox.add`` has used are ``loops``: they have neither lag nor workers."""
+    reading = _Reading(console, service, hooks)
+    for one in console.app.chosen(service):
+        reading.add_service(one)
+    return reading.finish()
+
+
+def unread(app: str, unknown: Sequence[HealthFinding]) -> AppStatus:
+    """Returns a status that has only what could not be read: as findings in ``unknown``, and as lines in ``problems``."""
     return {
-        "app": app.name,
-        "outboxes": outboxes,
-        "consumers": consumers,
-        "loops": loops,
-        "abandoned": abandoned,
-        "left_behind": [one._asdict() for one in left],
-        "warnings": [one._asdict() for one in warned],
-        **unread(unknown),
+        "app": app,
+        "outboxes": [],
+        "consumers": [],
+        "loops": [],
+        "abandoned": {},
+        "left_behind": [],
+        "warnings": [],
+        "unknown": [one.as_json() for one in unknown],
+        "problems": [f"{one.where}: {one.what}" for one in unknown],
     }
+
+
+class _Reading:
+    """Collects the parts of one status, service by service. Services may share a database or a broker."""
+
+    def __init__(self, console: Console, chosen: str | None, hooks: StatusHooks) -> None:
+        self._console = console
+        self._chosen = chosen
+        self._hooks = hooks
+        self._outboxes: list[OutboxStatus | UnreadOutbox] = []
+        self._consumers: list[ConsumerStatus] = []
+        self._loops: list[LoopStatus] = []
+        self._left_behind: list[HealthFinding] = []
+        self._warnings: list[HealthFinding] = []
+        self._unknown: list[HealthFinding] = []
+        self._brokers: list[Broker] = []
+        self._outbox_databases: list[Database] = []
+        self._consumer_databases: dict[str, Database] = {}
+
+    def add_service(self, service: Service) -> None:
+        try:
+            database = self._console.database(service)
+            outbox = None if database in self._outbox_databases else self._read_outbox(service, database)
+            consumers = _consumers_of(self._console, service, database, self._hooks)
+            self._loops += database.ask(loops(database.store.admin, service.name))
+            self._add_warnings(service, database, with_outbox=outbox is not None)
+        except BothendsError as error:
+            self._outboxes.append({"name": service.name, "error": str(error), "wrong_tables": isinstance(error, WrongTables)})
+            self._unknown.append(
+                HealthFinding(service.name, str(error), _TABLES_FIX, "tables")
+                if isinstance(error, WrongTables)
+                else unreachable(service.name, str(error))
+            )
+            return
+        if outbox is not None:
+            self._outbox_databases.append(database)
+            self._outboxes.append(outbox)
+        broker = self._answering_broker(service) if any(consumer["topics"] for consumer in consumers) else None
+        for consumer in consumers:
+            self._add_consumer(consumer, database, broker)
+
+    def finish(self) -> AppStatus:
+        console = self._console
+        placed = [(consumer, self._consumer_databases[consumer["consumer"]]) for consumer in self._consumers]
+        for where, what in self._hooks.add_troubles(console, placed, self._outbox_databases).items():
+            self._unknown.append(unreachable(where, what))
+        names = {name for consumer in console.app.declared() for name in console.names(consumer)}
+        names |= {consumer["group"] for consumer in self._consumers if consumer["consumer"] in names}
+        names |= set(map(group_for, names))
+        abandoned = _abandoned(self._brokers, names, self._unknown)
+        return {
+            **unread(console.app.name, self._unknown),
+            "outboxes": self._outboxes,
+            "consumers": self._consumers,
+            "loops": self._loops,
+            "abandoned": abandoned,
+            "left_behind": [one.as_json() for one in self._left_behind],
+            "warnings": [one.as_json() for one in self._warnings],
+        }
+
+    def _read_outbox(self, service: Service, database: Database) -> OutboxStatus:
+        """Also notes what is left behind in its database."""
+        outbox = database.ask(outbox_status(database.store.admin))
+        outbox["troubles"] += map(troubles.as_json, failovers.losses(self._console, service, database, self._unknown))
+        namesakes, strangers = _left_in(self._console, database, self._chosen)
+        self._left_behind += namesakes
+        self._warnings += strangers
+        return {"name": service.name, "database": mask(database.store.url), **outbox}
+
+    def _add_warnings(self, service: Service, database: Database, *, with_outbox: bool) -> None:
+        app = self._console.app
+        ours = {name: app.full_name(one) for one in app.declared(service.name) for name in self._console.names(one)}
+        places = {**ours, service.name: service.name} | ({OUTBOX: f"outbox {service.name}"} if with_outbox else {})
+        self._warnings += database.ask(warnings.stored(database.store.admin, places))
+        self._warnings += warnings.declared(app.settings[service.name].group_prefix, app.declared(service.name))
+
+    def _answering_broker(self, service: Service) -> Broker | None:
+        """Notes a broker that does not answer, once."""
+        if (broker := self._console.broker_or_none(service)) is not None:
+            self._brokers.append(broker)
+            return broker
+        url = mask(self._console.app.settings[service.name].broker_url or "")
+        silent = f"the broker {url or '(none configured)'} does not answer, so the lag is unknown"
+        if all(said.what != silent for said in self._unknown):
+            self._unknown.append(unreachable(service.name, silent))
+        return None
+
+    def _add_consumer(self, consumer: ConsumerStatus, database: Database, broker: Broker | None) -> None:
+        declared = self._console.declared(consumer["consumer"]) if consumer["declared"] else None
+        if declared is not None:
+            consumer["runbook"] = declared.runbook
+            consumer["never_received_types"] = sorted(set(declared.handlers) - set(consumer["received_types"]))
+        if not consumer["topics"]:
+            consumer |= {"lag": 0, "lag_shares": 0, "drain_s": 0.0}
+        elif broker is not None:
+            add_from_broker(consumer, declared, database, broker, self._unknown)
+        self._consumers.append(consumer)
+        self._consumer_databases[consumer["consumer"]] = database
 
 
 def _left_in(console: Console, database: Database, service: str | None) -> tuple[list[HealthFinding], list[HealthFinding]]:
@@ -146,7 +200,7 @@ def _left_in(console: Console, database: Database, service: str | None) -> tuple
     return database.ask(left_behind(database.store.admin, others, console.started(database, service))) if others else ([], [])
 
 
-def _consumers_of(console: Console, service: Service, database: Database, hooks: StatusHooks) -> list[dict[str, Any]]:
+def _consumers_of(console: Console, service: Service, database: Database, hooks: StatusHooks) -> list[ConsumerStatus]:
     """Returns the numbers of the service's consumers and jobs: those that have run, even if they have left the code since, and
     those that have never started."""
     admin = database.store.admin
@@ -158,37 +212,62 @@ def _consumers_of(console: Console, service: Service, database: Database, hooks:
         for one in console.app.declared(service.name)
         if one not in by_group.values()
     ]
+    consumers = []
     for row, declared in found:
-        row["declared"] = declared is not None
-        if declared is not None and declared.fed_by_service:
-            row["applications"] = one_of_each_name(row["applications"])
-        if declared is not None and declared.schedule is not None:
-            row["job"] = database.ask(job_status(admin, row["consumer"], declared.schedule))
-        elif declared is not None and (others := [topic for topic in declared.topics if topic not in row["topics"]]):
-            # The row has the topics of the worker that started last, which may have been one of an earlier release.
-            read = database.ask(consumer_counts.topics_ever_read(admin, row["group"])) if row["topics"] else others
-            row["topics"] += [topic for topic in others if topic in read]
-        has_effects = declared is not None and any(handler.effects for handler in declared.handlers.values())
-        row |= {"verified": [], "not_verified": [], "has_effects": has_effects}
-        hooks.add_numbers(row, database, declared, has_positions=console.has_positions(service))
-    running.add_to_status(console, database, dict(own), [row for row, _ in found])
-    return [row for row, _ in found]
+        consumers.append(consumer := _with_declaration(row, declared, database))
+        hooks.add_numbers(consumer, database, declared, has_positions=console.has_positions(service))
+    running.add_to_status(console, database, dict(own), consumers)
+    return consumers
 
 
-def _loops(admin: AdminSteps, service: str) -> Steps[list[dict[str, Any]]]:
-    found = []
+def _with_declaration(row: ConsumerNumbers, declared: Consumer | None, database: Database) -> ConsumerStatus:
+    """Adds what follows from the code. The fields that are filled in later get their places in the JSON here."""
+    admin = database.store.admin
+    job: OptionalFields = {}
+    if declared is not None and declared.fed_by_service:
+        row["applications"] = one_of_each_name(row["applications"])
+    if declared is not None and declared.schedule is not None:
+        job["job"] = database.ask(job_status(admin, row["consumer"], declared.schedule))
+    elif declared is not None and (others := [topic for topic in declared.topics if topic not in row["topics"]]):
+        # The row has the topics of the worker that started last, which may have been one of an earlier release.
+        read = database.ask(consumer_counts.topics_ever_read(admin, row["group"])) if row["topics"] else others
+        row["topics"] += [topic for topic in others if topic in read]
+    return {
+        **row,
+        "declared": declared is not None,
+        **job,
+        "verified": [],
+        "not_verified": [],
+        "has_effects": declared is not None and any(handler.effects for handler in declared.handlers.values()),
+        "running": 0,
+        "long_runs": [],
+        "runbook": None,
+        "never_received_types": [],
+    }
+
+
+def loops(admin: AdminSteps, service: str) -> Steps[list[LoopStatus]]:
+    """Returns the service's consumers that only ``inbox.add`` has used."""
+    found: list[LoopStatus] = []
     for row in sorted((yield from recorded(admin.table)), key=lambda one: one.name):
         if row.loop and row.name.startswith(f"{service}."):
             found.append({"consumer": row.name, "processed_per_s": _rounded((yield from _processed_per_s(admin, row.id)))})
     return found
 
 
-def unread(unknown: Sequence[HealthFinding]) -> dict[str, Any]:
-    """Returns what could not be read: as findings in ``unknown``, and as lines in ``problems``."""
-    return {"unknown": [one._asdict() for one in unknown], "problems": [f"{one.where}: {one.what}" for one in unknown]}
+def add_from_broker(
+    consumer: ConsumerStatus, declared: Consumer | None, database: Database, broker: Broker, unknown: list[HealthFinding]
+) -> None:
+    """Adds the lag of a consumer with topics, and what follows from it. Adds to ``unknown`` what the broker does not tell."""
+    add = _add_lag if broker.features.positions else _add_backlog
+    add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
+    if declared is None:
+        _advise_forgetting(consumer)
+    elif declared.bands:
+        _add_bands(consumer, declared, database, broker, unknown)
 
 
-def _advise_forgetting(consumer: dict[str, Any]) -> None:
+def _advise_forgetting(consumer: ConsumerStatus) -> None:
     """No command of this application creates the topics and queues of a consumer that it does not declare."""
     for trouble in consumer["troubles"]:
         if trouble["kind"] == "topic_unavailable":
@@ -199,19 +278,19 @@ def _advise_forgetting(consumer: dict[str, Any]) -> None:
 
 
 def _add_bands(
-    consumer: dict[str, Any], declared: Consumer, database: Database, broker: Broker, unknown: list[HealthFinding]
+    consumer: ConsumerStatus, declared: Consumer, database: Database, broker: Broker, unknown: list[HealthFinding]
 ) -> None:
     try:
         topics = database.ask(bands.unread(database.store.admin, consumer, declared))
-        consumer["troubles"] += [one._asdict() for one in bands.left_in(broker, consumer["group"], topics)]
+        consumer["troubles"] += map(troubles.as_json, bands.left_in(broker, consumer["group"], topics))
         if consumer["lag"] and broker.features.positions and not topics and not consumer["positions_lost"]:
             starving = bands.starving(broker, consumer["group"], declared, partial(_waited_s, broker))
-            consumer["troubles"] += [one._asdict() for one in starving]
+            consumer["troubles"] += map(troubles.as_json, starving)
     except BothendsError as error:
         unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
 
 
-def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
+def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
     name = consumer["consumer"]
     started = consumer["worker_seen_age_s"] is not None
     try:
@@ -226,14 +305,13 @@ def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFindi
         if one.position >= 0 and not one.has(one.position) and not consumer["worker_alive"]
     ]
     if gaps:
-        consumer["troubles"].append(
-            Trouble(
-                "topic_unavailable",
-                f"the lag is unknown: {', '.join(gaps)}",
-                "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills "
-                "a queue declares it. Unread messages of a deleted one are lost",
-            )._asdict()
+        trouble = Trouble(
+            "topic_unavailable",
+            f"the lag is unknown: {', '.join(gaps)}",
+            "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills "
+            "a queue declares it. Unread messages of a deleted one are lost",
         )
+        consumer["troubles"].append(troubles.as_json(trouble))
         return
     lags = [(one.topic, one.unread) for one in partitions]
     consumer["lag"] = sum(lag for _, lag in lags)
@@ -247,7 +325,7 @@ def _add_lag(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFindi
         unknown.append(unreachable(name, f"its next record cannot be read: {error}"))
 
 
-def _add_backlog(consumer: dict[str, Any], broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
+def _add_backlog(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
     try:
         oldest_s = queues.backlog(consumer, broker)
     except BothendsError as error:
@@ -257,7 +335,7 @@ def _add_backlog(consumer: dict[str, Any], broker: Broker, unknown: list[HealthF
         _add_pace(consumer, patience_s, lambda: oldest_s, has_ages=consumer["lag"] == 0)
 
 
-def _add_pace(consumer: dict[str, Any], patience_s: float, oldest_s: Callable[[], float], *, has_ages: bool) -> None:
+def _add_pace(consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[], float], *, has_ages: bool) -> None:
     """Adds when the backlog will be done. Finds workers that have had their time and handled nothing; the time runs from the
     first of a series of starts. Without ``has_ages``, messages may wait of which ``oldest_s`` knows nothing."""
     # Without a live worker, the recent rate does not predict when the backlog will be done.
@@ -321,77 +399,111 @@ def _abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthFi
     return {group: records for group, records in found.items() if group not in declared}
 
 
-def outbox_status(admin: AdminSteps) -> Steps[dict[str, Any]]:
+def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
     """Returns the waiting events of one outbox by topic, its rates in and out, and its live relays.
 
     ``in_log_bytes`` is the write-ahead log that the slot of a ``relay_source="message"`` relay retains. The events in it
     cannot be counted, and the time until they are published is unknown. ``debezium`` is None unless Debezium publishes.
     """
-    topics, counts = yield from _outbox_counts(admin)
+    topics, counts = yield from _count_events(admin)
     rate_in, rate_out = yield from _rates(admin)
     relays = yield from outbox_counts.live_relays(admin)
-    slots = [
-        {
-            "slot": slot,
-            "carries": "messages" if messages else "rows",
-            "position": position,
-            "active": bool(active),
-            "wal_status": wal_status or "missing",
-            "retained_bytes": retained,
-            "temporary": temporary,
-        }
-        for slot, messages, position, active, wal_status, retained, temporary in (yield from outbox_counts.slots(admin))
-    ]
-    unread = [s["retained_bytes"] or 0 for s in slots if s["carries"] == "messages" and s["wal_status"] != "missing"]
+    slots = [_slot(one) for one in (yield from outbox_counts.slots(admin))]
+    in_log = [one["retained_bytes"] or 0 for one in slots if one["carries"] == "messages" and one["wal_status"] != "missing"]
     lost = yield from losses.of_slots(admin, _RECENT_MAX)
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
-    damaged = [one._asdict() for one in (yield from unreadable(admin))]
-    if debezium and debezium["unconfirmed"] is not None:
-        debezium = with_capped(
-            debezium | {"unconfirmed": at_least(debezium["unconfirmed"], debezium["unconfirmed"] >= COUNT_MAX)}
-        )
-    ages = [t["oldest_age_s"] for t in topics if t["oldest_age_s"] is not None]
+    damaged = yield from unreadable(admin)
+    present = troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays else None)
+    ages = [one["oldest_age_s"] for one in topics if one["oldest_age_s"] is not None]
     return {
         **counts,
         "oldest_age_s": _rounded(max(ages, default=None)),
         "in_per_s": _rounded(rate_in),
         "out_per_s": _rounded(rate_out),
-        "in_log_bytes": sum(unread) if unread else None,
-        "debezium": debezium,
-        "drain_s": None if unread or debezium else _rounded(drain_s(counts["waiting"], rate_in, rate_out)),
-        "topics": [{**t, "oldest_age_s": _rounded(t["oldest_age_s"])} for t in topics],
-        "relays": [one._replace(up_s=round(one.up_s, 1))._asdict() for one in relays],
-        "troubles": troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays else None) + late + damaged,
+        "in_log_bytes": sum(in_log) if in_log else None,
+        "debezium": _debezium(debezium["unconfirmed"]) if debezium else None,
+        "drain_s": None if in_log or debezium else _rounded(drain_s(counts["waiting"], rate_in, rate_out)),
+        "topics": [{**one, "oldest_age_s": _rounded(one["oldest_age_s"])} for one in topics],
+        "relays": [_relay(one) for one in relays],
+        "troubles": [*present, *map(troubles.as_json, [*late, *damaged])],
         "slots": slots,
-        "slots_lost": [{"at": at, "slot": slot, "why": why, **detail} for at, slot, why, detail in lost[:10]],
+        "slots_lost": [
+            {"at": at, "slot": slot, "why": why, "after": detail["after"], "until": detail["until"]}
+            for at, slot, why, detail in lost[:10]
+        ],
     }
 
 
-def _outbox_counts(admin: AdminSteps) -> Steps[tuple[list[dict[str, Any]], dict[str, Any]]]:
+def _relay(relay: outbox_counts.LiveRelay) -> RelayStatus:
+    return {
+        "name": relay.name,
+        "host": relay.host,
+        "pid": relay.pid,
+        "state": relay.state,
+        "detail": relay.detail,
+        "wants": relay.wants,
+        "source": relay.source,
+        "reason": relay.reason,
+        "up_s": round(relay.up_s, 1),
+        "lanes": relay.lanes,
+    }
+
+
+def _slot(slot: outbox_counts.Slot) -> SlotStatus:
+    return {
+        "slot": slot.name,
+        "carries": "messages" if slot.carries_messages else "rows",
+        "position": slot.position,
+        "active": bool(slot.active),
+        "wal_status": slot.wal_status or "missing",
+        "retained_bytes": slot.retained_bytes,
+        "temporary": slot.temporary,
+    }
+
+
+def _debezium(unconfirmed: int | None) -> DebeziumStatus:
+    found: DebeziumStatus = {"unconfirmed": None}
+    if unconfirmed is not None:
+        found["unconfirmed"] = at_least(unconfirmed, unconfirmed >= COUNT_MAX)
+        found["capped"] = capped_names(found)
+    return found
+
+
+def _count_events(admin: AdminSteps) -> Steps[tuple[list[TopicStatus], OutboxCounts]]:
     """Returns the counts by topic, and those of the whole outbox. Once counting has stopped, any topic may have more."""
     waiting = yield from outbox_counts.waiting(admin, COUNT_MAX, SCAN_MAX)
     held = yield from outbox_counts.held(admin, COUNT_MAX)
     more_wait = sum(one.events for one in waiting) >= COUNT_MAX or not all(one.is_whole for one in waiting)
     no_held = at_least(0, sum(one.events for one in held) >= COUNT_MAX)
-    zeros = {"waiting": at_least(0, more_wait), "held": no_held, "dead": no_held}
-    topics: dict[str, dict[str, Any]] = {
-        topic: {"topic": topic, **zeros, "waiting": at_least(count, more_wait), "oldest_age_s": _age_s(oldest)}
-        for topic, count, oldest, _ in waiting
-    }
+
+    def topic_with(name: str, events: int, age_s: float | None) -> TopicStatus:
+        return {"topic": name, "waiting": at_least(events, more_wait), "held": no_held, "dead": no_held, "oldest_age_s": age_s}
+
+    topics = {one.topic: topic_with(one.topic, one.events, _age_s(one.oldest)) for one in waiting}
     for topic, state, count, oldest in held:
-        row = topics.setdefault(topic, {"topic": topic, **zeros, "oldest_age_s": None})
-        row["dead" if state == "dead" else "held"] += count
+        row = topics.setdefault(topic, topic_with(topic, 0, None))
+        if state == "dead":
+            row["dead"] += count
+            continue
+        row["held"] += count
+        row["oldest_age_s"] = max(row["oldest_age_s"] or 0.0, _age_s(oldest) or 0.0)
         if state == "unavailable":
             row["unavailable"] = True
-        if state != "dead":
-            row["oldest_age_s"] = max(row["oldest_age_s"] or 0.0, _age_s(oldest) or 0.0)
-    counts = {name: sum((t[name] for t in topics.values()), zero) for name, zero in zeros.items()}
+    total = sum(one.events for one in waiting)
     if more_wait:
-        about = yield from outbox_counts.backlog(admin)
-        counts["waiting"] = at_least(max(counts["waiting"], about), True)
+        total = max(total, (yield from outbox_counts.backlog(admin)))
     due, later = yield from outbox_counts.delayed(admin)
-    counts |= {"at_least": more_wait, "delayed": due + later, "delayed_due": due}
-    return [t for _, t in sorted(topics.items())], with_capped(counts)
+    counts: OutboxCounts = {
+        "waiting": at_least(total, more_wait),
+        "held": sum((one["held"] for one in topics.values()), no_held),
+        "dead": sum((one["dead"] for one in topics.values()), no_held),
+        "at_least": more_wait,
+        "delayed": due + later,
+        "delayed_due": due,
+        "capped": [],
+    }
+    counts["capped"] = capped_names(counts)
+    return [topics[name] for name in sorted(topics)], counts
 
 
 def _age_s(rfc3339: str | None) -> float | None:
@@ -405,6 +517,10 @@ def _age_s(rfc3339: str | None) -> float | None:
         return None
 
 
+@overload
+def _rounded(value: float) -> float: ...
+@overload
+def _rounded(value: None) -> None: ...
 def _rounded(value: float | None) -> float | None:
     return None if value is None else round(value, 3 if value < 10 else 1)
 
@@ -420,7 +536,7 @@ def _rates(admin: AdminSteps) -> Steps[tuple[float, float]]:
     return rate_in, rate_out
 
 
-def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> Steps[list[dict[str, Any]]]:
+def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> Steps[list[ConsumerNumbers]]:
     """Returns the waiting messages and dead letters of each consumer that has ever run on this database, or of those with the
     ids ``only``.
 
@@ -430,67 +546,73 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
     lost = yield from losses.of_topics(admin, _RECENT_MAX)
     reported = yield from noted(admin)
     rows = []
-    for number, name, group, owner, paused, full, seen_age_s, former, topics, age_s in found:
-        keys = yield from consumer_counts.blocked_keys(admin, number, SCAN_MAX)
-        parked = yield from consumer_counts.parked(admin, number, SCAN_MAX)
-        dead = yield from causes.of_consumer(admin, number)
-        hours = yield from consumer_counts.hours(admin, number)
-        apps = yield from applications(admin, number)
-        received_types = yield from seen(admin, "received", number)
-        ignored = yield from seen(admin, "ignored", number)
-        stalls = yield from seen(admin, "stall", number)
-        starts = yield from seen(admin, "start", number)
-        progress_s = min([*received_types.values(), *ignored.values()], default=math.inf)
-        states = {state: count for state, count, _ in keys}
-        more_keys = sum(states.values()) >= SCAN_MAX
-        rows.append(
-            {
-                "consumer": name,
-                "group": group,
-                "owner": owner,
-                "paused": paused,
-                "topics": topics,
-                "parked_keys": at_least(sum(states.values()), more_keys),
-                "held_keys": at_least(states.get("held", 0), more_keys),
-                "schema_keys": at_least(states.get("schema", 0), more_keys),
-                "oldest_parked_age_s": _rounded(max((age for _, _, age in keys), default=None)),
-                "parked": parked,
-                "parked_full": full,
-                "worker_alive": seen_age_s <= WORKER_GONE_S,
-                "worker_seen_age_s": _rounded(max(0.0, seen_age_s)),
-                "applications": apps,
-                "received_types": sorted(received_types),
-                "ignored_types": [
-                    {"type": type_, "age_s": _rounded(age)} for type_, age in ignored.items() if age < losses.LOST_S
-                ],
-                **dead,
-                "key_ages_s": {state: _rounded(age) for state, _, age in keys},
-                "pause": (yield from last_pause(admin, [name, *former])) if paused else None,
-                "processed_per_s": _rounded((yield from _processed_per_s(admin, number))),
-                "lag": None,
-                "drain_s": None,
-                "hours": [one._asdict() for one in hours],
-                "topics_lost": [
-                    {"at": at, "topic": detail["topic"]} for at, target, _, detail in lost if target in (name, *former)
-                ][:10],
-                "positions_lost": [],
-                "idle_s": _rounded(min(age_s, progress_s)),
-                "stalled_s": None,
-                "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
-                "stalled_starts": None,
-                "exclusive": (yield from _exclusive(admin, number)),
-                "progress_age_s": None if progress_s == math.inf else _rounded(progress_s),
-                "start_ages_s": [_rounded(age) for age in starts.values() if age < progress_s],
-                "troubles": [
-                    *troubles.present(reported, [name, *former], seen_age_s),
-                    *(yield from troubles.crashes(admin, number)),
-                ],
-            }
-        )
-    return [with_capped(row) for row in rows]
+    for row in found:
+        rows.append((yield from _numbers_of(admin, row, lost, reported)))
+    return rows
 
 
-def _exclusive(admin: AdminSteps, consumer: int) -> Steps[list[dict[str, Any]]]:
+def _numbers_of(
+    admin: AdminSteps, row: consumer_counts.ConsumerState, lost: Sequence[losses.Loss], reported: Sequence[Noted]
+) -> Steps[ConsumerNumbers]:
+    names = [row.name, *row.former]
+    keys = yield from consumer_counts.blocked_keys(admin, row.id, SCAN_MAX)
+    parked = yield from consumer_counts.parked(admin, row.id, SCAN_MAX)
+    dead = yield from causes.of_consumer(admin, row.id)
+    hours = yield from consumer_counts.hours(admin, row.id)
+    apps = yield from applications(admin, row.id)
+    received_types = yield from seen(admin, "received", row.id)
+    ignored = yield from seen(admin, "ignored", row.id)
+    stalls = yield from seen(admin, "stall", row.id)
+    starts = yield from seen(admin, "start", row.id)
+    progress_s = min([*received_types.values(), *ignored.values()], default=math.inf)
+    states = {state: count for state, count, _ in keys}
+    more_keys = sum(states.values()) >= SCAN_MAX
+    numbers: ConsumerNumbers = {
+        "consumer": row.name,
+        "group": row.group,
+        "owner": row.owner,
+        "paused": row.paused,
+        "topics": row.topics,
+        "parked_keys": at_least(sum(states.values()), more_keys),
+        "held_keys": at_least(states.get("held", 0), more_keys),
+        "schema_keys": at_least(states.get("schema", 0), more_keys),
+        "oldest_parked_age_s": _rounded(max((age for _, _, age in keys), default=None)),
+        "parked": parked,
+        "parked_full": row.parked_full,
+        "worker_alive": row.seen_age_s <= WORKER_GONE_S,
+        "worker_seen_age_s": _rounded(max(0.0, row.seen_age_s)),
+        "applications": apps,
+        "received_types": sorted(received_types),
+        "ignored_types": [{"type": type_, "age_s": _rounded(age)} for type_, age in ignored.items() if age < losses.LOST_S],
+        **dead,
+        "key_ages_s": {state: _rounded(age) for state, _, age in keys},
+        "pause": (yield from last_pause(admin, names)) if row.paused else None,
+        "processed_per_s": _rounded((yield from _processed_per_s(admin, row.id))),
+        "lag": None,
+        "drain_s": None,
+        "hours": [
+            {"hour": one.hour, "handled": one.handled, "copies": one.copies, "redelivered": one.redelivered} for one in hours
+        ],
+        "topics_lost": [LostTopic(at=at, topic=detail["topic"]) for at, target, _, detail in lost if target in names][:10],
+        "positions_lost": [],
+        "idle_s": _rounded(min(row.started_age_s, progress_s)),
+        "stalled_s": None,
+        "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
+        "stalled_starts": None,
+        "exclusive": (yield from _exclusive(admin, row.id)),
+        "progress_age_s": None if progress_s == math.inf else _rounded(progress_s),
+        "start_ages_s": [_rounded(age) for age in starts.values() if age < progress_s],
+        "troubles": [
+            *troubles.present(reported, names, row.seen_age_s),
+            *(yield from troubles.crashes(admin, row.id)),
+        ],
+        "capped": [],
+    }
+    numbers["capped"] = capped_names(numbers)
+    return numbers
+
+
+def _exclusive(admin: AdminSteps, consumer: int) -> Steps[list[ExclusiveRun]]:
     """Returns the crash suspects that keep all other handlers of their process waiting for their whole run."""
     return [
         {"source": source, "id": id, "worker": worker, "age_s": _rounded(max(0.0, age_s))}
@@ -505,7 +627,7 @@ def _processed_per_s(admin: AdminSteps, consumer: int) -> Steps[float]:
     return float(within / (max(oldest_s or 0.0, 0.001) if within == rows > 1 else _WINDOW_S))
 
 
-def _never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> dict[str, Any]:
+def _never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> ConsumerNumbers:
     """Returns the numbers of a consumer that has never run on this database, in the form of ``consumer_status``."""
     return {
         "consumer": name,

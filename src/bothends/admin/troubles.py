@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import Any
 
+from bothends.admin.status_types import TroubleStatus
 from bothends.stores.consumers import WORKER_GONE_S
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import start_markers
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Noted, Trouble
 
-__all__ = ["RECENT_S", "STARTS_MIN", "crashes", "crashes_of", "present", "series"]
+__all__ = ["RECENT_S", "STARTS_MIN", "as_json", "crashes", "present", "series"]
 
 _OUTLIVED_S = 60.0
 """A stop is over once others have worked for so many seconds after it. Workers of an older release clear nothing."""
@@ -21,13 +21,17 @@ STARTS_MIN = 3
 """So many starts without progress are no longer a deployment."""
 
 
-def present(noted: Sequence[Noted], places: Collection[str], seen_age_s: float | None) -> list[dict[str, Any]]:
+def as_json(trouble: Trouble) -> TroubleStatus:
+    return {"kind": trouble.kind, "what": trouble.what, "fix": trouble.fix}
+
+
+def present(noted: Sequence[Noted], places: Collection[str], seen_age_s: float | None) -> list[TroubleStatus]:
     """Returns the latest trouble of each kind. ``seen_age_s`` is the time since a worker or relay of these places was alive."""
-    found: dict[str, dict[str, Any]] = {}
+    found: dict[str, TroubleStatus] = {}
     for one in noted:
         outlived = seen_age_s is not None and one.age_s - seen_age_s > _OUTLIVED_S
         if one.place in places and (one.age_s <= WORKER_GONE_S if one.reporter else not outlived):
-            found.setdefault(one.trouble.kind, one.trouble._asdict())
+            found.setdefault(one.trouble.kind, as_json(one.trouble))
     return list(found.values())
 
 
@@ -42,20 +46,13 @@ def series(ages_s: Sequence[float], patience_s: float) -> list[float]:
     return found
 
 
-def crashes(admin: AdminSteps, consumer: int) -> Steps[list[dict[str, Any]]]:
+def crashes(admin: AdminSteps, consumer: int) -> Steps[list[TroubleStatus]]:
     """Returns a trouble if processes have died at least twice with a message that is still not done."""
     if not (yield from start_markers.is_crashing(admin, consumer, RECENT_S)):
         return []
-    return [
-        Trouble(
-            "crashing",
-            "its process has died again and again while it handled the same message",
-            "see `child_died` in the log, and look for a memory limit; if the crashes go on, the message becomes a dead letter",
-        )._asdict()
-    ]
-
-
-def crashes_of(admin: AdminSteps, consumer: int, source: str, id: str) -> Steps[list[int]]:
-    """Returns the start markers which say that processes have died at least twice with this message. Its parked row does not
-    count those deaths."""
-    return start_markers.crashed_with(admin, consumer, source, id)
+    trouble = Trouble(
+        "crashing",
+        "its process has died again and again while it handled the same message",
+        "see `child_died` in the log, and look for a memory limit; if the crashes go on, the message becomes a dead letter",
+    )
+    return [as_json(trouble)]

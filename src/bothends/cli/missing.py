@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -28,7 +28,7 @@ def list_(
 ) -> None:
     """List the events that a broker has confirmed and a consumer has not received, with the commands that send them again."""
     with console(app_) as found:
-        report: dict[str, Any] = missing_events.overview(found, consumer, service, limit)
+        report = missing_events.overview(found, consumer, service, limit)
         sources = {one.source for one in found.app.chosen(None)}
     if json:
         as_json(report)

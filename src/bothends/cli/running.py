@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from bothends.admin.console import console
 from bothends.admin.running import longest_first, runs, which
+from bothends.admin.status_types import ConsumerStatus, Run
 from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, duration, note, say, table
@@ -34,7 +34,7 @@ def running(
         _print(rows[:limit])
 
 
-def print_long_runs(consumers: Sequence[dict[str, Any]], app: str | None) -> None:
+def print_long_runs(consumers: Sequence[ConsumerStatus], app: str | None) -> None:
     """Prints the part of ``status``; nothing if no run is long."""
     if rows := longest_first([row for consumer in consumers for row in consumer["long_runs"]]):
         say()
@@ -43,7 +43,7 @@ def print_long_runs(consumers: Sequence[dict[str, Any]], app: str | None) -> Non
             say(f"{count} runs in all: bothends running{app_options(app)}")
 
 
-def _print(rows: Sequence[dict[str, Any]]) -> None:
+def _print(rows: Sequence[Run]) -> None:
     table(
         ("running for", "consumer", "name", "key", "attempt", "message", "worker"),
         [

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from typing import Any
 
 import typer
 
@@ -12,6 +11,7 @@ from bothends.admin.console import console
 from bothends.admin.health import findings
 from bothends.admin.requests import command_findings
 from bothends.admin.status import read
+from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
@@ -37,7 +37,7 @@ def status(
     with console(app or app_option) as found:
         numbers, keeps = read(found, service, status_hooks()), any(one.outbox_keep is not None for one in found.app.services)
     if json:
-        as_json(json_fields.of_status(numbers))
+        as_json(json_fields.of_status(dict(numbers)))
         return
     for outbox in numbers["outboxes"]:
         if "error" in outbox:
@@ -65,7 +65,7 @@ def status(
                 c["consumer"],
                 c["lag"],
                 c["processed_per_s"],
-                _drained(c, c["parked"] or c["held_keys"]),
+                "not known" if c["lag"] is None else _drained(c["drain_s"], c["parked"] or c["held_keys"]),
                 c["parked_keys"],
                 c["parked"],
                 c["held_keys"],
@@ -97,9 +97,9 @@ def status(
             say(f"{consumer['consumer']}: {trouble['what']}")
         if consumer["parked_full"]:
             say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
-        for one in consumer["exclusive"]:
+        for run in consumer["exclusive"]:
             say(
-                f"{consumer['consumer']} runs message {one['id']!r} exclusively, for {duration(one['age_s'])} so far: its "
+                f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: its "
                 "process crashed repeatedly while it ran, so the other handlers there wait until it ends"
             )
         if ignored := [f"{one['type']} ({duration(one['age_s'])} ago)" for one in consumer["ignored_types"]]:
@@ -126,7 +126,7 @@ def status(
     _note_warnings(numbers, app or app_option)
 
 
-def _say_verified(consumers: list[dict[str, Any]], *, keeps: bool) -> None:
+def _say_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
     """Prints nothing for an application that neither ``keeps`` events nor gets manifests."""
     if not keeps and not any(consumer["verified"] for consumer in consumers):
         return
@@ -154,7 +154,7 @@ def _say_verified(consumers: list[dict[str, Any]], *, keeps: bool) -> None:
             echo(f"{consumer['consumer']} does not verify {why}")
 
 
-def _note_warnings(numbers: dict[str, Any], app: str | None) -> None:
+def _note_warnings(numbers: AppStatus, app: str | None) -> None:
     for one in numbers["warnings"]:
         note(f"{one['where']}: {one['what']}; {copyable(one['fix'], app)}")
 
@@ -164,7 +164,7 @@ def _some(types: list[str]) -> str:
     return ", ".join(types[:_TYPES_SHOWN]) + (f" and {more} more (see --json)" if more > 0 else "")
 
 
-def _say_sources(outbox: dict[str, Any]) -> None:
+def _say_sources(outbox: OutboxStatus) -> None:
     """Prints from where the relays read, with the reason if it is not the table, and how much log their slots retain."""
     reading = Counter((relay["source"], relay["reason"]) for relay in outbox["relays"])
     for (source, reason), count in sorted(reading.items()):
@@ -179,25 +179,22 @@ def _say_sources(outbox: dict[str, Any]) -> None:
         say(f"  slot {slot['slot']} for {carries}: {slot['wal_status']}{held}{read}")
 
 
-def _outbox_drained(outbox: dict[str, Any]) -> str:
+def _outbox_drained(outbox: OutboxStatus) -> str:
     if outbox["debezium"]:
         if (count := outbox["debezium"]["unconfirmed"]) is None:
             return "what waits for Debezium is not known (this role cannot read debezium_outbox)"
         return f"Debezium has not confirmed {count}"
     in_log = outbox["in_log_bytes"]
     if in_log is None:
-        return _drained(outbox, outbox["held"])
+        return _drained(outbox["drain_s"], outbox["held"])
     return f"what waits in the log is not counted (its slot holds back {size(in_log)})"
 
 
-def _drained(numbers: dict[str, Any], kept: int) -> str:
+def _drained(left: float | None, set_aside: int) -> str:
     """Says when the readable backlog will be done. Held and parked messages are left out, since their time is unknown."""
-    left = numbers["drain_s"]
-    if numbers.get("lag", 0) is None:
-        return "not known"
     if left is None:
         return "not draining"
-    if left == 0 and kept:
+    if left == 0 and set_aside:
         return "not drained"
     return "drained" if left == 0 else f"drained in {duration(left)}"
 
@@ -218,7 +215,7 @@ def health(
             for one in findings(numbers, status_hooks()) + command_findings(found, service, unreachable)
         ]
     if json:
-        as_json({"ok": not problems, "findings": [problem._asdict() for problem in problems], "warnings": numbers["warnings"]})
+        as_json({"ok": not problems, "findings": [problem.as_json() for problem in problems], "warnings": numbers["warnings"]})
     else:
         for problem in problems:
             since = "" if problem.since_s is None else f"for {duration(problem.since_s)}"

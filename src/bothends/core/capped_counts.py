@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
-__all__ = ["AtLeast", "at_least", "with_capped"]
+__all__ = ["AtLeast", "at_least", "capped_names", "with_capped"]
 
 
 class AtLeast(int):
@@ -29,6 +30,11 @@ def at_least(count: int, stopped: bool) -> int:
     return AtLeast(count) if stopped else count
 
 
+def capped_names(row: Mapping[str, object]) -> list[str]:
+    """Returns the names of the marked counts."""
+    return [name for name, value in row.items() if isinstance(value, AtLeast)]
+
+
 def with_capped(row: dict[str, Any]) -> dict[str, Any]:
     """Adds the field ``capped``, which tells readers of JSON the names of the marked counts."""
-    return row | {"capped": [name for name, value in row.items() if isinstance(value, AtLeast)]}
+    return row | {"capped": capped_names(row)}

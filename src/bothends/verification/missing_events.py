@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from operator import itemgetter
-from typing import Any
+from typing import TypedDict
 
 from bothends.admin.console import Console
 from bothends.admin.hooks import Problem
+from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.codecs import manifests
 from bothends.core.display import amount
 from bothends.core.gaps import text_of
@@ -30,6 +31,7 @@ from bothends.stores.troubles import Trouble
 
 __all__ = [
     "SILENT_S",
+    "MissingEvent",
     "dismiss",
     "events",
     "overview",
@@ -43,7 +45,35 @@ SILENT_S = 600.0
 _IDS_SHOWN, _MANIFESTS_MAX, _RECENT_MAX = 10, 100_000, 1_000
 
 
-def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: Consumer | None) -> Steps[dict[str, Any]]:
+class Coverage(TypedDict):
+    verified: list[Comparison]
+    not_verified: list[str]
+
+
+class MissingEvent(TypedDict):
+    consumer: str
+    topic: str
+    source: str
+    id: str
+    type: str
+    name: str
+    published: str
+    manifest: int
+
+
+class ConsumerComparison(Comparison):
+    consumer: str
+
+
+class Overview(TypedDict):
+    events: list[MissingEvent]
+    missing: int
+    manifests_missing: int
+    repairs: list[str]
+    verified: list[ConsumerComparison]
+
+
+def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: Consumer | None) -> Steps[Coverage]:
     """Returns ``verified``, with an entry for each outbox and topic whose manifests have come, and ``not_verified``, with a
     sentence about each part of the consumer's events that these do not cover."""
     if declared is not None and (why := cannot_verify(declared)) is not None:
@@ -66,7 +96,7 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
     return {"verified": verified, "not_verified": others}
 
 
-def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Source]) -> Steps[dict[str, Any]]:
+def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Source]) -> Steps[Comparison]:
     latest = max(family, key=lambda one: one.until)
     origins = [one.id for one in family]
     now_s, open_since, missing_since, missing, forgotten = yield from stored.totals(admin, consumer, origins)
@@ -118,7 +148,7 @@ def _events(pages: Iterable[manifests.Page]) -> list[tuple[float, str, str]]:
     return [(at, type_, id) for at, by_type in pages for type_, ids in by_type.items() for id in ids]
 
 
-def unheard(admin: AdminSteps, consumer: Mapping[str, Any], sent: Iterable[KeptTopic]) -> Steps[list[Trouble]]:
+def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[KeptTopic]) -> Steps[list[Trouble]]:
     """Finds a consumer that has had none of the manifests that an outbox has ``sent`` for a long time."""
     heard = {(one["topic"], one["source"]) for one in consumer["verified"]}
     lacking = [
@@ -144,11 +174,11 @@ def unheard(admin: AdminSteps, consumer: Mapping[str, Any], sent: Iterable[KeptT
     ]
 
 
-def problems(status: Mapping[str, Any]) -> list[Problem]:
+def problems(status: ConsumerStatus) -> list[Problem]:
     """Returns the problems in one consumer's ``verified``."""
     name = status["consumer"]
     found = list[Problem]()
-    for one in status.get("verified", ()):
+    for one in status["verified"]:
         of = f"of {one['source']} in topic {one['topic']}"
         subject = f"{one['topic']}/{one['source']}"
         there = f"where {one['source']} runs"
@@ -210,11 +240,11 @@ def problems(status: Mapping[str, Any]) -> list[Problem]:
     return found
 
 
-def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[dict[str, Any]]]:
+def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[MissingEvent]]:
     """Returns the first missing events of a consumer."""
     row = yield from consumer_row(admin, name)
     sources = {one.id: one for one in (yield from received_manifests.sources(admin, row.id))}
-    found: list[dict[str, Any]] = []
+    found: list[MissingEvent] = []
     after = 0
     while len(found) < limit:
         if not (some := (yield from received_manifests.open_manifests(admin, row.id, missing=True, after=after, most=20))):
@@ -239,7 +269,7 @@ def events(admin: AdminSteps, name: str, limit: int) -> Steps[list[dict[str, Any
     return found[:limit]
 
 
-def _name_tasks(admin: AdminSteps, missing: list[dict[str, Any]]) -> Steps[None]:
+def _name_tasks(admin: AdminSteps, missing: list[MissingEvent]) -> Steps[None]:
     """Manifests list only types. But a service keeps the calls of its tasks in the database of their consumer."""
     calls = (one for one in missing if one["type"] == TASK_TYPE)
     for (source, topic, number), group in groupby(calls, itemgetter("source", "topic", "manifest")):
@@ -248,11 +278,11 @@ def _name_tasks(admin: AdminSteps, missing: list[dict[str, Any]]) -> Steps[None]
             by_id[id]["name"] = name_in(TASK_TYPE, attributes)
 
 
-def overview(console: Console, consumer: str | None, service: str | None, limit: int) -> dict[str, Any]:
+def overview(console: Console, consumer: str | None, service: str | None, limit: int) -> Overview:
     """Returns up to ``limit`` missing ``events`` of each consumer, the numbers of all that are ``missing`` and of
     ``manifests_missing``, the commands (``repairs``) that send them again, and what is ``verified``."""
-    found: list[dict[str, Any]] = []
-    verified: list[dict[str, Any]] = []
+    found: list[MissingEvent] = []
+    verified: list[ConsumerComparison] = []
     for database, name in console.places(consumer, service):
         admin = database.store.admin
         prefixes = console.prefixes(database, service)

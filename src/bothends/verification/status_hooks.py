@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
+from bothends.admin import troubles
 from bothends.admin.console import Console, Database
 from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.status_types import ConsumerStatus, LostTopic
 from bothends.errors import BothendsError
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
@@ -18,7 +19,7 @@ __all__ = ["VerificationStatus"]
 
 class VerificationStatus(StatusHooks):
     def add_numbers(
-        self, consumer: dict[str, Any], database: Database, declared: Consumer | None, *, has_positions: bool
+        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         """A topic that was made anew is no finding once none of its events is missing."""
         if not consumer["topics"]:
@@ -33,7 +34,7 @@ class VerificationStatus(StatusHooks):
         consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not _is_repaired(consumer, lost)]
 
     def add_troubles(
-        self, console: Console, consumers: Sequence[tuple[dict[str, Any], Database]], outboxes: Sequence[Database]
+        self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
     ) -> dict[str, str]:
         """Only where producer and consumer are in one application is it known that manifests are due."""
         if all(one.outbox_keep is None for one in console.app.services):
@@ -44,15 +45,15 @@ class VerificationStatus(StatusHooks):
                 declared = console.declared(consumer["consumer"])
                 if declared is not None and not cannot_verify(declared):
                     unheard = database.ask(missing_events.unheard(database.store.admin, consumer, sent))
-                    consumer["troubles"] += [one._asdict() for one in unheard]
+                    consumer["troubles"] += map(troubles.as_json, unheard)
         except BothendsError as error:
             return {"manifests": str(error)}
         return {}
 
-    def problems(self, consumer: Mapping[str, Any]) -> list[Problem]:
+    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
         return missing_events.problems(consumer)
 
-    def gauges(self, consumer: Mapping[str, Any]) -> dict[str, float]:
+    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
         """Without manifests it is unknown whether events are missing. A source that has ended, and is whole, does not age."""
         sources = consumer["verified"]
         if not sources:
@@ -68,6 +69,6 @@ class VerificationStatus(StatusHooks):
         return found
 
 
-def _is_repaired(consumer: Mapping[str, Any], lost: dict[str, str]) -> bool:
+def _is_repaired(consumer: ConsumerStatus, lost: LostTopic) -> bool:
     spans = [(one["since"], one["until"]) for one in consumer["verified"] if one["topic"] == lost["topic"]]
     return bool(spans) and not consumer["not_verified"] and all(since < lost["at"] < until for since, until in spans)

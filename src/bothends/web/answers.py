@@ -1,8 +1,24 @@
-"""Declares the fields that the API promises, for OpenAPI. Answers may have more. A test checks real answers against these."""
+"""Declares the fields that the API promises, for OpenAPI. Answers may have more. A test checks real answers against these.
+
+The fields of the status and its findings are those of ``admin/status_types.py``.
+"""
 
 from __future__ import annotations
 
 from typing import Any, Literal, TypedDict
+
+from bothends.admin.status_types import (
+    BaseStatus,
+    ConsumerStatus,
+    Finding,
+    ForecastStatus,
+    LoopStatus,
+    OutboxStatus,
+    Run,
+    UnreadOutbox,
+    VerifiedSource,
+)
+from bothends.verification.missing_events import MissingEvent
 
 Rows = list[dict[str, Any]]
 
@@ -18,15 +34,6 @@ class Done(TypedDict):
     job: int | None
     diff: list[str]
     problem: str | None
-
-
-class Finding(TypedDict):
-    where: str
-    what: str
-    fix: str
-    kind: str
-    since_s: float | None
-    owner: str
 
 
 class Health(TypedDict):
@@ -69,55 +76,43 @@ class Causes(TypedDict):
     away: list[str]
 
 
-class Run(TypedDict):
-    consumer: str
-    name: str | None
-    key: str | None
-    source: str | None
-    message_id: str | None
-    messages: int
-    one_of: list[str]
-    attempt: int | None
-    began_at: str
-    age_s: float
-    worker: str
-    worker_alive: bool | None
-
-
 class Running(TypedDict):
     runs: list[Run]
     count: int
     away: list[str]
 
 
-class Consumer(TypedDict):
-    consumer: str
-    owner: str
-    paused: bool
-    worker_alive: bool
-    lag: int | None
-    processed_per_s: float
-    running: int
-    long_runs: list[Run]
-    parked_keys: int
-    held_keys: int
-    dead: int
+class Consumer(ConsumerStatus):
+    """A consumer or job, as in `bothends status`. `lag_per_s` is how fast its lag grows, or null without a trend."""
+
+    lag_per_s: float | None
 
 
 class Consumers(TypedDict):
     consumers: list[Consumer]
+    loops: list[LoopStatus]
+    abandoned: dict[str, int]
+    away: list[str]
 
 
 class ConsumerDetails(Consumer):
     partitions: Rows | None
 
 
-class Status(Causes, Consumers):
-    outboxes: Rows
+class _Trends(BaseStatus):
+    consumers: list[Consumer]
     findings: list[Finding]
-    warnings: list[Finding]
-    forecasts: Rows
+    forecasts: list[ForecastStatus]
     totals: dict[str, int | None]
+    curves: dict[str, list[tuple[float, int]]]
+
+
+class StatusWithTrends(_Trends):
+    outboxes: list[OutboxStatus | UnreadOutbox]
+
+
+class Status(_Trends, Causes):
+    outboxes: Rows  # msgspec cannot describe a union of TypedDicts
 
 
 class DeadLetter(TypedDict):
@@ -195,32 +190,12 @@ class Outboxes(TypedDict):
     refused: Rows
 
 
-class MissingEvent(TypedDict):
-    id: str
-    type: str
-    name: str
-    topic: str
-    source: str
-    published: str
-    manifest: int
-
-
 class Repair(TypedDict):
     command: str
     resend: dict[str, Any] | None
 
 
-class Verified(TypedDict):
-    topic: str
-    source: str
-    since: str
-    until: str
-    missing: int
-    missing_since: str | None
-    overdue: bool
-    forgotten: int
-    manifests_missing: int
-    unverified: int
+class Verified(VerifiedSource):
     fix: Repair | None
 
 

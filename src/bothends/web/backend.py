@@ -7,12 +7,12 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, TypeVar
+from typing import Literal, TypeVar
 
 from starlette.exceptions import HTTPException
 
@@ -21,11 +21,13 @@ from bothends.admin.console import Console, Database
 from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
 from bothends.admin.requests import command_findings
+from bothends.admin.status_types import ConsumerStatus
 from bothends.app import App
 from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import owners
 from bothends.repairs.errors import NotThere
 from bothends.web.access import User
+from bothends.web.answers import StatusWithTrends
 from bothends.wiring import status_hooks
 
 __all__ = ["Backend", "Visit", "missing_of"]
@@ -50,7 +52,7 @@ class Backend:
         self._reading = threading.Lock()
         self._history = outlook.History()
         self._changes = 0
-        self._read: tuple[float, int, dict[str, Any]] | None = None
+        self._read: tuple[float, int, StatusWithTrends] | None = None
         self._close = weakref.finalize(self, _close, self._idle)  # a mounted application is not told when its host ends
 
     async def run(self, work: Callable[[Console], T]) -> T:
@@ -77,7 +79,7 @@ class Backend:
         finally:
             self._idle.append(console)
 
-    def status(self, console: Console) -> dict[str, Any]:
+    def status(self, console: Console) -> StatusWithTrends:
         """Returns the status with findings and trends. It is read again after two seconds, and after an act."""
         with self._reading:
             if self._read is None or self._clock() - self._read[0] >= FRESH_S or self._read[1] != self._changes:
@@ -85,16 +87,18 @@ class Backend:
                 self._read = self._clock(), changes, numbers
             return self._read[2]
 
-    def _status(self, console: Console) -> dict[str, Any]:
+    def _status(self, console: Console) -> StatusWithTrends:
         numbers = status.read(console, None, status_hooks())
         away = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
         self._history.add(self._clock(), numbers)
-        for consumer in numbers["consumers"]:
-            consumer["lag_per_s"] = self._history.growth_per_s("lag", consumer["consumer"])
         totals = outlook.totals(numbers)
-        return numbers | {
-            "findings": [one._asdict() for one in findings(numbers, status_hooks()) + command_findings(console, None, away)],
-            "forecasts": [one._asdict() for one in outlook.forecasts(console, numbers, self._history)],
+        return {
+            **numbers,
+            "consumers": [
+                {**one, "lag_per_s": self._history.growth_per_s("lag", one["consumer"])} for one in numbers["consumers"]
+            ],
+            "findings": [one.as_json() for one in findings(numbers, status_hooks()) + command_findings(console, None, away)],
+            "forecasts": [one.as_json() for one in outlook.forecasts(console, numbers, self._history)],
             "totals": totals | {"missing": None if away else missing_of(numbers["consumers"])},
             "curves": {name: self._history.curve(name) for name in totals},
         }
@@ -107,9 +111,9 @@ class Backend:
         self._close()
 
 
-def missing_of(consumers: Iterable[Mapping[str, Any]], field: str = "missing") -> int | None:
+def missing_of(consumers: Iterable[ConsumerStatus], field: Literal["missing", "manifests_missing"] = "missing") -> int | None:
     """Returns how many events, or with another ``field`` manifests, these consumers miss. None if they verify nothing."""
-    counts: list[int] = [one[field] for consumer in consumers for one in consumer["verified"]]
+    counts = [one[field] for consumer in consumers for one in consumer["verified"]]
     return sum(counts) if counts else None
 
 
@@ -126,7 +130,7 @@ class Visit:
     console: Console
     user: User
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> StatusWithTrends:
         return self.backend.status(self.console)
 
     def actor(self, reason: str) -> Actor:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import zlib
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -15,6 +16,7 @@ from bothends.admin.console import Database
 from bothends.admin.consumers import workers
 from bothends.admin.redrive_preview import expired_requests, preview
 from bothends.admin.running import longest_first, runs, traced
+from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
 from bothends.errors import ConfigError, hint
@@ -23,7 +25,7 @@ from bothends.repairs.audit import audit_rows
 from bothends.repairs.errors import NotThere, TooSlow
 from bothends.repairs.redrive import sorting
 from bothends.verification import missing_events
-from bothends.web import inputs, resend
+from bothends.web import answers, inputs, resend
 from bothends.web.backend import Visit, missing_of
 from bothends.web.bodies import body_of, editable
 
@@ -36,10 +38,10 @@ _EVENTS_MAX = 100
 
 def status(visit: Visit, _: inputs.Input) -> Data:
     """The numbers of `bothends status`, the findings of `bothends health`, the causes of dead letters, and trends."""
-    return visit.status() | causes(visit, inputs.Listing())
+    return {**visit.status(), **causes(visit, inputs.Listing())}
 
 
-def health(visit: Visit, _: inputs.Input) -> Data:
+def health(visit: Visit, _: inputs.Input) -> answers.Health:
     """What needs attention now, each with its fix."""
     findings = visit.status()["findings"]
     return {"ok": not findings, "findings": findings}
@@ -226,7 +228,7 @@ def _stored(visit: Visit, row: Data, event_id: str) -> Data | None:
     return database.ask(trace.content(database.store.admin, event_id, row))
 
 
-def running(visit: Visit, asked: inputs.Listing) -> Data:
+def running(visit: Visit, asked: inputs.Listing) -> answers.Running:
     """The handlers, tasks and jobs that run now, the longest running first. `count` is their number without `limit`."""
     places = [visit.consumer(asked.consumer)] if asked.consumer else [(one, None) for one in visit.databases()]
     found = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
@@ -267,9 +269,10 @@ def key_version(key: Data) -> str:
     return next((f"d{id_}" for id_ in key["dead_letters"]), "") or next((f"p{one['position']}" for one in key["waiting"]), "-")
 
 
-def consumers(visit: Visit, _: inputs.Input) -> Data:
+def consumers(visit: Visit, _: inputs.Input) -> answers.Consumers:
     """The consumers with their numbers. `loops` use the inbox without a worker."""
-    return {name: visit.status()[name] for name in ("consumers", "loops", "abandoned")} | {"away": visit.away()}
+    found = visit.status()
+    return {"consumers": found["consumers"], "loops": found["loops"], "abandoned": found["abandoned"], "away": visit.away()}
 
 
 def consumer(visit: Visit, asked: inputs.OneConsumer) -> Data:
@@ -313,29 +316,35 @@ def missing(visit: Visit, asked: inputs.Listing) -> Data:
         "consumers": [_missing_at(visit, row, asked.limit) for row in rows],
         "keeping": _keeping(visit),
         "away": away,
-        **{field: None if away else missing_of(rows, field) for field in ("missing", "manifests_missing")},
+        "missing": None if away else missing_of(rows),
+        "manifests_missing": None if away else missing_of(rows, "manifests_missing"),
     }
 
 
-def _missing_at(visit: Visit, row: Data, limit: int) -> Data:
-    events: list[Data] = []
+def _missing_at(visit: Visit, row: ConsumerStatus, limit: int) -> Data:
+    events: list[missing_events.MissingEvent] = []
     if count := missing_of([row]):
         database, name = visit.consumer(row["consumer"])
         events = database.ask(missing_events.events(database.store.admin, name, limit))
     verified = [
-        one | {"fix": one["repair"] and resend.repair(visit.console.app, one["source"], one["repair"])}
+        {**one, "fix": one["repair"] and resend.repair(visit.console.app, one["source"], one["repair"])}
         for one in row["verified"]
     ]
-    return {name: row[name] for name in ("consumer", "owner", "runbook", "has_effects", "not_verified")} | {
+    return {
+        "consumer": row["consumer"],
+        "owner": row["owner"],
+        "runbook": row["runbook"],
+        "has_effects": row["has_effects"],
+        "not_verified": row["not_verified"],
         "missing": count,
         "events": events,
         "verified": verified,
-        "version": missing_version(verified),
+        "version": missing_version(row["verified"]),
         "findings": [{"what": one.what, "fix": one.fix, "kind": one.kind} for one in missing_events.problems(row)],
     }
 
 
-def missing_version(verified: list[Data]) -> str:
+def missing_version(verified: Sequence[Comparison]) -> str:
     """Names what a consumer misses. A dismissal must not give up what was found after the page was read."""
     return f"{zlib.crc32(repr([(one['missing'], one['manifests_missing'], one['repair']) for one in verified]).encode()):08x}"
 

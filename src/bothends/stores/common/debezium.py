@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from bothends.core.times import unix_of
 from bothends.stores import meta
 from bothends.stores.dialect import SqlTexts
@@ -16,7 +14,7 @@ LATE_S = 120.0
 """Twice the time after which Kafka Connect confirms what it has published, by its default."""
 
 
-def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, Any] | None, list[dict[str, Any]]]]:
+def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, int | None] | None, list[Trouble]]]:
     """Returns Debezium's numbers and troubles. ``unconfirmed`` is None if this role cannot read the table.
 
     The SQL of docs/how-to/debezium.md keeps a mark in ``meta``. It begins with the time at which it was set, and is renewed
@@ -24,7 +22,7 @@ def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, An
     found = yield texts.sql(f"select value, {{unix}} from {{s}}.meta where name = '{meta.DEBEZIUM}'")
     if not found.rows or (marked_s := unix_of(found.rows[0][0].partition(" ")[0])) is None:
         return None, []
-    numbers: dict[str, Any] = {"unconfirmed": None}
+    numbers: dict[str, int | None] = {"unconfirmed": None}
     readable = yield texts.sql("select has_table_privilege(to_regclass(:name), 'select')", name=texts.table("debezium_outbox"))
     if readable.rows[0][0]:
         counted = yield texts.sql("select count(*) from (select 1 from {s}.debezium_outbox limit :cap) counted", cap=count_max)
@@ -38,5 +36,5 @@ def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, An
             "see the connector's status and log in Kafka Connect, and that its topics exist; events wait in the table "
             "debezium_outbox, and its slot holds back the write-ahead log. If the slot was lost, run again.sql of the guide to "
             "Debezium before you start the connector",
-        )._asdict()
+        )
     ]

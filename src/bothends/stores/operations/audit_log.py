@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Any
+from typing import Any, TypedDict
 
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import listed, named
 from bothends.stores.steps import Steps
 
-__all__ = ["add", "audit_rows", "last_pause", "of_target"]
+__all__ = ["Pause", "add", "audit_rows", "last_pause", "of_target"]
+
+
+class Pause(TypedDict):
+    by: str
+    reason: str
+    age_s: float
 
 
 def add(admin: AdminSteps, *, by: str, reason: str, verb: str, target: str, detail: str) -> Steps[None]:
@@ -42,7 +48,7 @@ def of_target(admin: AdminSteps, target: str) -> Steps[list[dict[str, Any]]]:
     return named(found, "at by verb reason")
 
 
-def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[dict[str, Any] | None]:
+def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[Pause | None]:
     """Returns who has last paused the consumer with these names, why, and how long ago."""
     params: dict[str, Any] = {}
     found = yield admin.sql(
@@ -50,4 +56,4 @@ def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[dict[str, Any
         f"and target in ({listed(params, 'name', sorted(names))}) order by at desc limit 1",
         **params,
     )
-    return next(iter(named(found, "by reason age_s")), None)
+    return next((Pause(by=by, reason=reason, age_s=age_s) for by, reason, age_s in found.rows), None)

@@ -88,7 +88,7 @@ class OperatorConformance(Bench):
             "fingerprints": 1,
             "worker_alive": True,
         }
-        assert {name: found[name] for name in wanted} == wanted
+        assert {name: value for name, value in found.items() if name in wanted} == wanted
 
     def test_dead_letters_are_found_and_shown(self, work: Work, consumer: int) -> None:
         """Fails: an operator does not find a message that was given up, or decides on the wrong bytes."""

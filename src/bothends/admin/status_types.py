@@ -1,0 +1,312 @@
+"""Declares the fields of the status and its findings, for mypy and for the API's OpenAPI document.
+
+They are plain dicts, which commands and the API send as JSON, so a field that is declared here is a promise. The docstrings of
+the classes are part of that document. Fields that end in ``_s`` are seconds, and times are RFC 3339.
+"""
+
+# Annotations are not postponed here: TypedDict would not see NotRequired in a string.
+from typing import NotRequired, TypedDict, final
+
+from bothends.stores.operations.audit_log import Pause
+
+
+class Finding(TypedDict):
+    """A problem, and its fix. `kind` stays the same while the numbers in `what` change."""
+
+    where: str
+    what: str
+    fix: str
+    kind: str
+    since_s: float | None
+    owner: str
+    runbook: str
+
+
+class TroubleStatus(TypedDict):
+    """What keeps a worker or relay from its work."""
+
+    kind: str
+    what: str
+    fix: str
+
+
+class TopicStatus(TypedDict):
+    topic: str
+    waiting: int
+    held: int
+    dead: int
+    oldest_age_s: float | None
+    unavailable: NotRequired[bool]
+
+
+class RelayStatus(TypedDict):
+    """A live relay. It `wants` the `relay_source` of its settings, and reads another `source` for a `reason`."""
+
+    name: str
+    host: str
+    pid: int
+    state: str
+    detail: str
+    wants: str
+    source: str
+    reason: str
+    up_s: float
+    lanes: int
+
+
+class SlotStatus(TypedDict):
+    slot: str
+    carries: str
+    position: str | None
+    active: bool
+    wal_status: str
+    retained_bytes: int | None
+    temporary: bool | None
+
+
+class LostSlot(TypedDict):
+    at: str
+    slot: str
+    why: str
+    after: str
+    until: str
+
+
+class DebeziumStatus(TypedDict):
+    """`unconfirmed` is null if the role cannot read Debezium's table."""
+
+    unconfirmed: int | None
+    capped: NotRequired[list[str]]
+
+
+class OutboxCounts(TypedDict):
+    waiting: int
+    held: int
+    dead: int
+    at_least: bool
+    delayed: int
+    delayed_due: int
+    capped: list[str]
+
+
+class OutboxNumbers(OutboxCounts):
+    oldest_age_s: float | None
+    in_per_s: float
+    out_per_s: float
+    in_log_bytes: int | None
+    debezium: DebeziumStatus | None
+    drain_s: float | None
+    topics: list[TopicStatus]
+    relays: list[RelayStatus]
+    troubles: list[TroubleStatus]
+    slots: list[SlotStatus]
+    slots_lost: list[LostSlot]
+
+
+@final
+class OutboxStatus(OutboxNumbers):
+    """An outbox, with the name of the first service that uses it. `capped` names the counts that have stopped at a limit."""
+
+    name: str
+    database: str
+
+
+@final
+class UnreadOutbox(TypedDict):
+    """Stands for the outbox of a service whose database cannot be read."""
+
+    name: str
+    error: str
+    wrong_tables: bool
+
+
+class CauseStatus(TypedDict):
+    fingerprint: str
+    count: int
+    oldest_age_s: float
+    on_hold: bool
+    reason: str
+    error: str
+    type: str
+    name: str
+
+
+class DeadLetterCounts(TypedDict):
+    dead: int
+    dead_on_hold: int
+    fingerprints: int
+    fingerprints_on_hold: int
+    oldest_dead_age_s: float | None
+    causes: list[CauseStatus]
+
+
+class IgnoredType(TypedDict):
+    type: str
+    age_s: float
+
+
+class HourCounts(TypedDict):
+    hour: int
+    handled: int
+    copies: int
+    redelivered: int
+
+
+class LostTopic(TypedDict):
+    at: str
+    topic: str
+
+
+class ExclusiveRun(TypedDict):
+    """The run of a crash suspect, for which all other handlers of its process wait."""
+
+    source: str
+    id: str
+    worker: str
+    age_s: float
+
+
+class ConsumerNumbers(DeadLetterCounts):
+    """What a consumer's database tells. Only the broker knows `lag`, `drain_s`, `positions_lost` and `stalled_s`."""
+
+    consumer: str
+    group: str
+    owner: str
+    paused: bool
+    topics: list[str]
+    parked_keys: int
+    held_keys: int
+    schema_keys: int
+    oldest_parked_age_s: float | None
+    parked: int
+    parked_full: bool
+    worker_alive: bool
+    worker_seen_age_s: float | None
+    applications: list[str]
+    received_types: list[str]
+    ignored_types: list[IgnoredType]
+    key_ages_s: dict[str, float]
+    pause: Pause | None
+    processed_per_s: float
+    lag: int | None
+    drain_s: float | None
+    hours: list[HourCounts]
+    topics_lost: list[LostTopic]
+    positions_lost: list[str]
+    idle_s: float | None
+    stalled_s: float | None
+    stalled_by: str | None
+    stalled_starts: int | None
+    exclusive: list[ExclusiveRun]
+    progress_age_s: float | None
+    start_ages_s: list[float]
+    troubles: list[TroubleStatus]
+    capped: list[str]
+
+
+class JobStatus(TypedDict):
+    """A scheduled job. Its runs are named by their planned times."""
+
+    schedule: str
+    last_success: str | None
+    open: str | None
+    error: str
+    next: str
+    late_s: int
+    clock_back_s: int
+    next_in_s: int
+
+
+class Run(TypedDict):
+    consumer: str
+    name: str | None
+    key: str | None
+    source: str | None
+    message_id: str | None
+    messages: int
+    one_of: list[str]
+    attempt: int | None
+    began_at: str
+    age_s: float
+    worker: str
+    worker_alive: bool | None
+
+
+class Comparison(TypedDict):
+    """How a consumer's inbox compares with the manifests of one outbox and topic."""
+
+    topic: str
+    source: str
+    since: str
+    until: str
+    age_s: float
+    ended: bool
+    missing: int
+    missing_since: str | None
+    missing_age_s: float | None
+    forgotten: int
+    repair: str | None
+    resend: str
+    manifests_missing: int
+    unverified: int
+    silent_s: float
+    checked_age_s: float
+
+
+class VerifiedSource(Comparison):
+    """The events of one outbox and topic. Missing ones are only `overdue` if a queue may still deliver them."""
+
+    overdue: bool
+
+
+class OptionalFields(TypedDict, total=False):
+    job: JobStatus
+    lag_shares: int
+    uncounted: bool
+
+
+class ConsumerStatus(ConsumerNumbers, OptionalFields):
+    """A consumer or job. `lag_shares` workers can share its lag. It is `uncounted` if its broker does not count messages."""
+
+    declared: bool
+    verified: list[VerifiedSource]
+    not_verified: list[str]
+    has_effects: bool
+    running: int
+    long_runs: list[Run]
+    runbook: str | None
+    never_received_types: list[str]
+
+
+class LoopStatus(TypedDict):
+    """A consumer that uses the inbox without a worker."""
+
+    consumer: str
+    processed_per_s: float
+
+
+class BaseStatus(TypedDict):
+    """`unknown` has a finding for everything that could not be read, and `problems` has the same as lines."""
+
+    app: str
+    loops: list[LoopStatus]
+    abandoned: dict[str, int]
+    left_behind: list[Finding]
+    warnings: list[Finding]
+    unknown: list[Finding]
+    problems: list[str]
+
+
+class AppStatus(BaseStatus):
+    """What `bothends status` reads. The dashboard's status has the same base, with more fields for each consumer."""
+
+    outboxes: list[OutboxStatus | UnreadOutbox]
+    consumers: list[ConsumerStatus]
+
+
+class ForecastStatus(TypedDict):
+    """A limit that is reached in `in_s` seconds if the rates stay."""
+
+    where: str
+    what: str
+    in_s: float
