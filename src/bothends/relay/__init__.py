@@ -17,10 +17,11 @@ from bothends.relay.lease import MakeHooks, RelayLease
 from bothends.relay.pipeline import FencedOff
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, restores, schema
-from bothends.stores.common.leases import BROKER, IDENTITY, broker_stamp
+from bothends.stores.common.leases import broker_stamp
 from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
+from bothends.stores.meta import BROKER, IDENTITY
 from bothends.stores.refusals import Refusals
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Executor, run

@@ -11,12 +11,11 @@ from bothends.core.retry import Retry
 from bothends.registry import Registry
 from bothends.relay.records import SOURCE, Row, is_resent
 from bothends.stores.contract import LeaseSteps
+from bothends.stores.meta import PUBLISH
 from bothends.stores.steps import Run
 
 __all__ = ["PublishPolicies", "RelaySettings"]
 
-_META_PREFIX = "publish "
-"""Prefix of the policies' names in the table ``meta``. The source of the events follows."""
 _STORED_FIELDS = ("attempts", "first_s", "factor", "cap_s", "then")
 
 
@@ -64,8 +63,8 @@ class PublishPolicies:
         self._settings = settings
         for source, policy in settings.policies.items():
             encoded = json.dumps({name: getattr(policy, name) for name in _STORED_FIELDS})
-            if run(leases.stamp(_META_PREFIX + source, encoded)) != encoded:
-                run(leases.restamp(_META_PREFIX + source, encoded))
+            if run(leases.stamp(PUBLISH + source, encoded)) != encoded:
+                run(leases.restamp(PUBLISH + source, encoded))
 
     def for_row(self, row: Row) -> Retry:
         """Returns the policy for this row. A copy that cannot be resent must not hold the new events of its key."""
@@ -76,5 +75,5 @@ class PublishPolicies:
         """Reads another application's policy each time, since refusals are rare."""
         if source in self._settings.policies:
             return self._settings.policies[source]
-        encoded = self._run(self._leases.recorded(_META_PREFIX + source))
+        encoded = self._run(self._leases.recorded(PUBLISH + source))
         return self._settings.publish if encoded is None else Retry(**json.loads(encoded))
