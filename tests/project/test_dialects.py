@@ -4,6 +4,9 @@ import ast
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import get_args
+
+from bothends.stores import meta
 
 PACKAGE = Path(__file__).parents[2] / "src" / "bothends"
 LEAVES = ("stores", "explorer", "demo", "testing")
@@ -119,3 +122,15 @@ def test_shared_sql_has_what_only_some_databases_can_run_behind_the_helpers():
     }
     assert using - MAY_USE.keys() == set(), "use insert_new, upsert, change_returning, on_conflict or {type:name}"
     assert MAY_USE.keys() - using == set(), "these no longer need it: take them off the list"
+
+
+def test_only_the_module_meta_spells_the_prefixes_of_its_rows():
+    prefixes = {value for name in meta.__all__ if isinstance(value := getattr(meta, name), str) and value.endswith(":")}
+    prefixes |= {meta.PUBLISH, *map(meta.seen_prefix, get_args(meta.Seen))}
+    spelling = {
+        path.relative_to(PACKAGE).as_posix()
+        for room in ("admin", "handling", "legacy", "relay", "repairs", "stores", "verification", "worker")
+        for path in (PACKAGE / room).rglob("*.py")
+        if any(text in prefixes for _, text in texts(ast.parse(path.read_text())))
+    }
+    assert spelling == {"stores/meta.py"}

@@ -8,10 +8,10 @@ from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.relay_rules import Cursor
 from bothends.stores.dialect import SqlTexts
-from bothends.stores.meta import BROKER, IDENTITY
+from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["BROKER", "IDENTITY", "OTHERS_MAX", "LeaseSteps", "Survey", "broker_stamp"]
+__all__ = ["OTHERS_MAX", "LeaseSteps", "Survey", "broker_stamp"]
 
 OTHERS_MAX = 256
 
