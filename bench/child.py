@@ -242,7 +242,7 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
 
     def watch() -> None:
         while not over.wait(_SAY_S):
-            with member.monitor as in_flight:
+            with member.in_flight_lock as in_flight:
                 state.assigned = len(in_flight.partitions)
 
     watching = threading.Thread(target=watch, daemon=True)

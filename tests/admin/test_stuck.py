@@ -38,7 +38,7 @@ from bothends.testing.clock import earlier
 from bothends.wiring import status_hooks
 from bothends.worker import Worker
 from bothends.worker.in_flight import InFlight
-from bothends.worker.stall_detector import TroubleReport
+from bothends.worker.stall_detector import StallDetector
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
@@ -107,8 +107,8 @@ class Site:
         until(lambda: f"m{self.sent}" in self.desk.effects())
 
     def is_fetched(self) -> bool:
-        with self.run.worker.monitor as in_flight:
-            return in_flight.busy() and not in_flight.unsettled()
+        with self.run.worker.in_flight_lock as in_flight:
+            return in_flight.has_records() and not in_flight.unsettled_work()
 
     def numbers(self) -> dict[str, Any]:
         return status.read(self.console, None, status_hooks())
@@ -171,7 +171,7 @@ def worker_breaks(site: Site) -> Iterator[None]:
         raise ValueError(PRIVATE)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Worker, "_take_in", fail)
+        patch.setattr(Worker, "_queue_records", fail)
         site.send()
         until(site.run.failed)
         yield
@@ -249,7 +249,7 @@ def killed_outside_a_handler(site: Site) -> Iterator[None]:
     site.send()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(InFlight, "hand_out", lambda *_: None)
-        patch.setattr(TroubleReport, "end", lambda _: iter(()))
+        patch.setattr(StallDetector, "clear_at_stop", lambda _: iter(()))
         for last in (False, False, True):
             site.start()
             until(site.is_fetched)
@@ -334,13 +334,13 @@ def site(
 
 def _watch(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Counts the reports of workers, and gives them the site's clock unless time is simulated."""
-    report = TroubleReport.report
+    report = StallDetector.store_current_trouble
 
-    def counted(troubles: TroubleReport) -> Any:
+    def counted(troubles: StallDetector) -> Any:
         yield from report(troubles)
         site.reports += 1
 
-    monkeypatch.setattr(TroubleReport, "report", counted)
+    monkeypatch.setattr(StallDetector, "store_current_trouble", counted)
     if Stage.current is None:
         clock = SimpleNamespace(monotonic=lambda: site.passed_s, time=lambda: time.time() + site.passed_s)
         for module in ("worker.stall_detector", "telemetry.outages", "admin.status"):

@@ -20,7 +20,7 @@ from bothends.stores.rows import OrderingKey
 from bothends.testing.conformance.queue_brokers import Taker
 from bothends.worker import Worker
 from bothends.worker.in_flight import InFlight
-from bothends.worker.queue_prefetch import SOON_S, Demand
+from bothends.worker.queue_prefetch import SOON_S, QueuePrefetch
 from tests.brokers import test_pubsub_conformance, test_servicebus_conformance
 from tests.brokers.plain_sqs import plain_queue, sdk
 from tests.stores.conftest import prepared
@@ -185,7 +185,7 @@ PARTITION = Partition("t", 0)
 def worker_with(threads):
     in_flight = InFlight(threads, 100, soon_s=1.0)
     in_flight.assign([PARTITION])
-    in_flight.checked(in_flight.unchecked())
+    in_flight.mark_checked(in_flight.unchecked_assignment())
     return in_flight
 
 
@@ -198,10 +198,10 @@ def take_in(in_flight, keys):
 def test_a_worker_holds_what_it_runs_in_about_a_second(seconds, least, most):
     in_flight, now_s, held = worker_with(1), 0.0, []
     for _ in range(1_000):
-        take_in(in_flight, [None] * min(500 - len(in_flight), in_flight.room(now_s)))
+        take_in(in_flight, [None] * min(500 - len(in_flight), in_flight.count_records_to_fetch(now_s)))
         held.append(len(in_flight))
         work = in_flight.hand_out(0, 1, now_s)
-        assert in_flight.stays_behind() or len(held) == 1  # so ``gap_patience`` does not run out
+        assert in_flight.has_lasting_backlog() or len(held) == 1  # so ``gap_patience`` does not run out
         now_s += seconds
         in_flight.settle(work, work.items, now_s)
         in_flight.acknowledge()
@@ -210,12 +210,12 @@ def test_a_worker_holds_what_it_runs_in_about_a_second(seconds, least, most):
 
 def test_threads_are_not_left_idle_by_messages_that_wait_for_their_key():
     in_flight = worker_with(4)
-    assert (in_flight.room(0.0), in_flight.room(0.0, for_one_thread=True)) == (4, 1)
+    assert (in_flight.count_records_to_fetch(0.0), in_flight.count_records_to_fetch(0.0, for_one_thread=True)) == (4, 1)
     take_in(in_flight, [b"a"] * 4)
     assert in_flight.hand_out(0, 1, 0.0)
-    assert in_flight.room(0.0) == 3
+    assert in_flight.count_records_to_fetch(0.0) == 3
     take_in(in_flight, [b"b", b"c", b"d"])
-    assert in_flight.room(0.0) == 0
+    assert in_flight.count_records_to_fetch(0.0) == 0
 
 
 def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages():
@@ -224,7 +224,7 @@ def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages()
         in_flight.take_in_key(Lease(OrderingKey("t", True, b"%d" % number), "retrying", 1))
     while len(batches) < 3 and now_s < 5:
         work = in_flight.hand_out(0, 100, now_s)
-        take_in(in_flight, [None] * in_flight.room(now_s))  # the poll thread never finds the thread free
+        take_in(in_flight, [None] * in_flight.count_records_to_fetch(now_s))  # the poll thread never finds the thread free
         now_s += 0.1
         in_flight.settle(work, work.items, now_s)
         in_flight.acknowledge()
@@ -238,9 +238,9 @@ def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages()
 )
 def test_only_after_a_slow_run_from_a_backlog_does_a_queue_get_time_to_answer(age_s, run_s, idle_s, expected):
     """Or a clock that is ahead, with a trickle of ignored messages, would keep each loss from being named."""
-    demand = Demand(SOON_S)
-    demand.took(age_s)
-    demand.ran(1, 700.0 - run_s, 700.0)
+    demand = QueuePrefetch(SOON_S)
+    demand.note_message_age(age_s)
+    demand.note_batch(1, 700.0 - run_s, 700.0)
     assert demand.expects_more(700.0 + idle_s) is expected
 
 
@@ -250,9 +250,12 @@ def test_gap_patience_does_not_run_out_while_a_retry_keeps_the_worker_from_askin
     for key in (b"a", b"b"):
         in_flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1))
     first = in_flight.hand_out(0, 1, 0.0)
-    assert (in_flight.room(0.0), in_flight.stays_behind()) == (1, False)  # retries that are always due are no backlog
+    assert (in_flight.count_records_to_fetch(0.0), in_flight.has_lasting_backlog()) == (
+        1,
+        False,
+    )  # retries that are always due are no backlog
     in_flight.settle(first, [], 0.0)
     last = in_flight.hand_out(0, 1, 0.0)
-    assert (in_flight.room(0.0), in_flight.stays_behind()) == (0, True)
+    assert (in_flight.count_records_to_fetch(0.0), in_flight.has_lasting_backlog()) == (0, True)
     in_flight.settle(last, [], 600.0)
-    assert (in_flight.room(600.0), in_flight.stays_behind()) == (1, False)
+    assert (in_flight.count_records_to_fetch(600.0), in_flight.has_lasting_backlog()) == (1, False)

@@ -157,7 +157,7 @@ def test_a_worker_tells_the_age_that_the_broker_does_not(bothends, broker, monke
     bothends("topics", "create")
     monkeypatch.setattr(MemoryServer, "state", lambda *given: state(*given)._replace(oldest_s=None))
     monkeypatch.setattr(
-        "bothends.worker.queue_prefetch.Demand.expects_more", lambda *_: True
+        "bothends.worker.queue_prefetch.QueuePrefetch.expects_more", lambda *_: True
     )  # stands for a backlog that lasts
     broker.server.declare(PLACE, keep_s=8 * 3600)
     send(broker, 1)

@@ -41,7 +41,7 @@ def stalling(turn):
         turn(*args, **named)
     return stalled
 
-Worker._turn, RelayLease._do_iteration = stalling(Worker._turn), stalling(RelayLease._do_iteration)
+Worker._poll_once, RelayLease._do_iteration = stalling(Worker._poll_once), stalling(RelayLease._do_iteration)
 """
 )
 

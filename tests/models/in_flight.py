@@ -1,4 +1,4 @@
-"""The pure ``InFlight`` as a state machine. Each call of it is one hold of the monitor's lock, and they come in any order."""
+"""The pure ``InFlight`` as a state machine. Each call of it is one hold of the in-flight lock, and they come in any order."""
 
 from __future__ import annotations
 
@@ -139,10 +139,10 @@ class Threads(RuleBasedStateMachine):
     def revoke(self, partition: Partition, lost: bool, then: list[int]) -> None:
         """Begins a revocation, in which running work may finish, or ends it."""
         if partition not in self.revoked:
-            self.flight.give_up({partition})
+            self.flight.drop_waiting_records({partition})
             self.note_given_up(set() if self.acknowledged_first else {partition})
         if lost or partition in self.revoked:
-            self.flight.expire([partition])
+            self.flight.revoke([partition])
             self.owned.pop(partition, None)
             self.revoked.discard(partition)
         else:
@@ -159,7 +159,7 @@ class Threads(RuleBasedStateMachine):
     def the_topic_is_made_anew(self, then: list[int]) -> None:
         for partition in PARTITIONS:
             self.revoke(partition, True, [])
-        self.flight.made_anew(TOPICS)
+        self.flight.note_topics_recreated(TOPICS)
         for job in self.jobs.values():
             job.void |= not self.owns(job.work)
         for partition in PARTITIONS:
@@ -208,7 +208,7 @@ class Threads(RuleBasedStateMachine):
     @rule(then=moves)
     def jam_or_end_it(self, then: list[int]) -> None:
         self.jammed = not self.jammed
-        self.flight.jam(Stall(self.now_s, "stuck") if self.jammed else None)
+        self.flight.set_stuck(Stall(self.now_s, "stuck") if self.jammed else None)
         self.go_on(then)
 
     @precondition(lambda self: len(self.fates) > 10)
@@ -225,15 +225,15 @@ class Threads(RuleBasedStateMachine):
 
     @rule(behind=st.sampled_from([0, 0, 1]), then=moves)
     def check(self, behind: int, then: list[int]) -> None:
-        if (assignment := self.flight.unchecked()) is not None:
+        if (assignment := self.flight.unchecked_assignment()) is not None:
             self.last_checked = assignment - behind
-            self.flight.checked(self.last_checked)
+            self.flight.mark_checked(self.last_checked)
         self.go_on(then)
 
     @rule(numbers=st.sets(st.integers(0, NAMES - 1)), then=moves)
     def others_claim(self, numbers: set[int], then: list[int]) -> None:
         self.claimed = {("s", str(number)) for number in numbers}
-        self.flight.claimed(self.claimed)
+        self.flight.set_claims_of_others(self.claimed)
         self.go_on(then)
 
     @rule(topic=st.sampled_from(TOPICS), key=st.sampled_from([b"a", b"b", b"d"]), then=moves)
@@ -255,10 +255,10 @@ class Threads(RuleBasedStateMachine):
             self.wake()
 
     def wake(self) -> None:
-        """Does what the monitor and the crew do when it unlocks. A thread that they do not wake hangs."""
-        if self.flight.news:
-            self.flight.news = False
-            self.waiting -= {self.flight.next_place()} if self.is_running else self.waiting
+        """Does what the in-flight lock and the thread pool do when it unlocks. A thread that they do not wake hangs."""
+        if self.flight.has_news:
+            self.flight.has_news = False
+            self.waiting -= {self.flight.next_slot()} if self.is_running else self.waiting
         for index in self.waiting:
             assert self.is_running, "a waiting thread is not told of the stop"
             assert self.flight.hand_out(index, 1, self.now_s) is None, "a waiting thread is not told of its work"
@@ -277,7 +277,7 @@ class Threads(RuleBasedStateMachine):
             self.waiting.add(index)
 
     def shorten(self, job: Job, count: int) -> None:
-        self.flight.shorten(job.work, count + 1)
+        self.flight.shorten_work(job.work, count + 1)
         job.next = "name"
 
     def name(self, job: Job, count: int) -> None:
@@ -285,7 +285,7 @@ class Threads(RuleBasedStateMachine):
         work, claimed, owned = job.work, self.all_claimed(), self.owns(job.work)
         before = list(work.items)
         names = [("", "") if count == 3 and item is before[-1] else name_of(item) for item in before]
-        kept = self.flight.name(work, names)
+        kept = self.flight.name_records(work, names)
         assert list(work.items) == [before[index] for index in kept]
         for index, item in enumerate(before):
             ahead = [number for number in range(index + 1) if (before[number].key or before[number]) == (item.key or item)]
@@ -347,7 +347,7 @@ class Threads(RuleBasedStateMachine):
     @invariant()
     def everything_has_one_place(self) -> None:
         flight, running, keys = self.flight, Counter[int](), defaultdict(set)
-        for index, thread in enumerate(flight._threads):
+        for index, thread in enumerate(flight._slots):
             work = self.jobs[index].work if index in self.jobs else Work(index)
             assert thread.work is (work if index in self.jobs else None)
             running.update(item.record.origin.offset for item in work.items)
@@ -358,10 +358,10 @@ class Threads(RuleBasedStateMachine):
         assert set(running.values()) <= {1}, "a record is on two threads"
         held_back = {item: name for one in self.dispatchers for item, name in one._held_back.items()}
         assert set(held_back.values()) <= self.all_claimed(), "a record waits for no run"
-        assert flight.waits_for_others() is bool(self.claimed & set(held_back.values()))
+        assert flight.waits_for_other_workers() is bool(self.claimed & set(held_back.values()))
         assert not {item.key for item in held_back} & keys.keys(), "a key runs past its claimed message"
         waiting = {item.key for item in held_back if item.key}
-        assert {key for one in self.dispatchers for key in one._held if isinstance(key, tuple)} == keys.keys() | waiting
+        assert {key for one in self.dispatchers for key in one._locked_keys if isinstance(key, tuple)} == keys.keys() | waiting
         assert not (self.jammed and flight._dispatcher.leases), "a jammed worker keeps a key from the others"
         for partition in PARTITIONS:
             offsets = [item.record.origin.offset for item in flight._dispatcher if item.partition == partition]
@@ -386,5 +386,5 @@ class Threads(RuleBasedStateMachine):
             self.go_on([9, 10, 11])
         self.acknowledge([])
         assert not [fate for fate in self.fates if fate.state == "open" and self.may_run(fate)]
-        assert ([key for one in self.dispatchers for key in one._held], self.flight.duties().leases) == ([], ())
-        assert not self.flight.busy()
+        assert ([key for one in self.dispatchers for key in one._locked_keys], self.flight.duties().leases) == ([], ())
+        assert not self.flight.has_records()

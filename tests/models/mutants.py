@@ -100,7 +100,7 @@ OF_HISTORIES = [
 """Each is caught by a history of its own (``test_histories.py``), which chance does not find in every 150 examples."""
 
 OF_HANDOVERS = [
-    Mutant("nobody waits for a claim", InFlight, "claimed", lambda plain: lambda self, names: None),
+    Mutant("nobody waits for a claim", InFlight, "set_claims_of_others", lambda plain: lambda self, names: None),
     Mutant("a run ends with its partition", InFlight, "begin", lambda plain: InFlight.may_begin),
     Mutant("a claimed message does not hold its key", Dispatcher, "hold_back", _holding_no_key),
 ]

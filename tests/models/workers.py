@@ -21,7 +21,7 @@ from bothends.repairs.errors import Refused
 from bothends.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
 from bothends.worker import Worker
-from bothends.worker.suspect_isolation import Isolation
+from bothends.worker.suspect_isolation import SuspectIsolation
 from tests.models.brokers import number_of
 from tests.models.outside import TIMEOUT_S, TOPIC, Outside, Sent, service_of
 from tests.models.several import LEASE_S, PROCESSES_MAX, SESSION_S, After, Several, adds, afters, keys
@@ -78,7 +78,7 @@ class Workers(Several):
                 self.broker,
                 member=process.name,
                 lease_s=LEASE_S,
-                isolation=Isolation(),
+                isolation=SuspectIsolation(),
                 exit=leave,
                 transaction_s=math.inf,
             )

@@ -34,7 +34,7 @@ from bothends.verification import verifier
 from bothends.verification.verifier import Verifier
 from bothends.worker import Worker, host_connections
 from bothends.worker.host import Host
-from bothends.worker.suspect_isolation import Isolation
+from bothends.worker.suspect_isolation import SuspectIsolation
 from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import (
@@ -106,7 +106,7 @@ def simulated_process(desk: Desk, broker: Broker, consumers: int, jobs: int = 0)
         stage.on_forward = age
         store: Any = Counted(desk.store, stage)
         host, mine = Host(store), list(app.consumers(None, ()))
-        workers = [Worker(one, store, broker, host=host, isolation=Isolation()) for one in mine]
+        workers = [Worker(one, store, broker, host=host, isolation=SuspectIsolation()) for one in mine]
         one_for_all = Verifier(workers[0])
         for worker in workers[1:consumers]:
             one_for_all.add(worker)

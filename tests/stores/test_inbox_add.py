@@ -31,7 +31,7 @@ from bothends.repairs.purge import Purged, purge
 from bothends.repairs.retentions import Retention
 from bothends.stores import open_store
 from bothends.stores.steps import run
-from bothends.worker.renamed_consumers import row_of
+from bothends.worker.renamed_consumers import find_consumer_row
 from tests.stores.handles import Held, HeldAsync
 from tests.stores.test_outbox_handles import Opened, business
 from tests.stores.test_outbox_handles import opened as opened
@@ -174,7 +174,7 @@ def test_a_worker_with_a_group_prefix_and_a_loop_have_one_inbox(engine: Engine, 
                 owner="",
                 start_at="latest",
                 topics=["orders"],
-                find=partial(row_of, consumer, "eu-", ""),
+                find=partial(find_consumer_row, consumer, "eu-", ""),
             ),
             own,
         )

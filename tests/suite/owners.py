@@ -78,7 +78,10 @@ def _follow_turns(lender: Any) -> None:
 
 
 def _follow_loans(module: ModuleType) -> None:
-    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close
+    take, close = (
+        module.ConnectionBorrower.take,
+        sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection,
+    )
 
     def taking(borrower: Any) -> Any:
         if (opened := take(borrower)) is not None:
@@ -89,11 +92,17 @@ def _follow_loans(module: ModuleType) -> None:
         vars(pooled.opened.connection)["_opened_by"] = None
         close(lender, pooled)
 
-    module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close = taking, closing
+    module.ConnectionBorrower.take, sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection = (
+        taking,
+        closing,
+    )
 
 
 def _follow_loans(module: ModuleType) -> None:
-    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close
+    take, close = (
+        module.ConnectionBorrower.take,
+        sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection,
+    )
 
     def taking(borrower: Any) -> Any:
         if (opened := take(borrower)) is not None:
@@ -104,11 +113,17 @@ def _follow_loans(module: ModuleType) -> None:
         vars(pooled.opened.connection)["_opened_by"] = None
         close(lender, pooled)
 
-    module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close = taking, closing
+    module.ConnectionBorrower.take, sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection = (
+        taking,
+        closing,
+    )
 
 
 def _follow_loans(module: ModuleType) -> None:
-    take, close = module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close
+    take, close = (
+        module.ConnectionBorrower.take,
+        sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection,
+    )
 
     def taking(borrower: Any) -> Any:
         if (opened := take(borrower)) is not None:
@@ -119,7 +134,10 @@ def _follow_loans(module: ModuleType) -> None:
         vars(pooled.opened.connection)["_opened_by"] = None
         close(lender, pooled)
 
-    module.PlaceBorrower.take, sys.modules["bothends.worker.connection_lender"].Lender._close = taking, closing
+    module.ConnectionBorrower.take, sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection = (
+        taking,
+        closing,
+    )
 
 
 def _watch(module: ModuleType) -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from bothends import Permanent, Retry, RetryAfter, event, upcast
 from bothends.brokers.queue.memory import MemoryQueue, MemoryServer
 from bothends.verification import missing_events
-from bothends.worker.queue_prefetch import Demand
+from bothends.worker.queue_prefetch import QueuePrefetch
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
 
@@ -44,7 +44,7 @@ def test_a_slow_handler(ends):
 def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     """A worker asks when its thread is free, and has no work until the answer comes. Most queues tell no backlog's age."""
     given, answers = threading.Event(), threading.Event()
-    take, state, ran = MemoryQueue.take, MemoryServer.state, Demand.ran
+    take, state, ran = MemoryQueue.take, MemoryServer.state, QueuePrefetch.note_batch
 
     def take_slowly(queue, most, wait_s):
         if queue._place.topic != ends.topic or answers.is_set():
@@ -59,7 +59,9 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     monkeypatch.setattr(MemoryQueue, "take", take_slowly)
     monkeypatch.setattr(MemoryServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
     monkeypatch.setattr("bothends.worker.queue_prefetch.ANSWER_S", HANG_S)
-    monkeypatch.setattr(Demand, "ran", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s))  # slowly
+    monkeypatch.setattr(
+        QueuePrefetch, "note_batch", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s)
+    )  # slowly
     ends.start()
     ends.add("a1", "b1")
     until(ends.effects)

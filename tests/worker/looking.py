@@ -7,15 +7,15 @@ from bothends.worker import Worker
 
 
 def assigned(worker: Worker) -> set[Partition]:
-    with worker.monitor as in_flight:
+    with worker.in_flight_lock as in_flight:
         return in_flight.partitions
 
 
 def paused(worker: Worker) -> set[Partition]:
-    with worker.monitor as in_flight:
+    with worker.in_flight_lock as in_flight:
         return set(in_flight._paused)
 
 
 def unacknowledged(worker: Worker) -> int:
-    with worker.monitor as in_flight:
+    with worker.in_flight_lock as in_flight:
         return len(in_flight)

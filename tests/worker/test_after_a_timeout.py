@@ -84,7 +84,7 @@ def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connec
         publish(broker, desk, [("1", "a")])
         with working(desk, broker) as worker:
             assert began.wait(HANG_S)
-            [stuck] = worker._crew.threads.values()
+            [stuck] = worker._thread_pool.threads.values()
             time_out(worker)
             try:
                 assert until(lambda: desk.rows("reason", "dead_letters")) == [("handler_timeout",)]

@@ -30,7 +30,7 @@ class Flight:
     def __init__(self, threads, **options):
         self.flight, self.now_s, self.count, self.ends = InFlight(threads, 1, bands=BANDS, **options), 0.0, 0, {}
         self.flight.assign([Partition(band, 0) for band in BANDS])
-        self.flight.checked(1)
+        self.flight.mark_checked(1)
 
     def add(self, letters):
         for letter in letters:
@@ -45,7 +45,7 @@ class Flight:
         """Returns the next ``count`` that begin. Each takes its letter's ``seconds``, or one."""
         begun = ""
         while len(begun) < count:
-            place = self.flight.next_place()
+            place = self.flight.next_slot()
             if place is not None and (work := self.flight.hand_out(place, 1, self.now_s)):
                 begun += work.items[0].partition.topic if work.lease is None else work.lease.key.topic.upper()
                 self.ends[work] = self.now_s + seconds.get(begun[-1], 1.0)
@@ -108,16 +108,16 @@ def test_a_retry_from_a_topic_that_is_no_band_runs():
 
 def test_a_partition_is_read_until_it_can_keep_all_threads_busy():
     flight = Flight(4).add("hhhhhhhh")
-    assert flight.flight.balance() == ([], [])
+    assert flight.flight.choose_partitions_to_pause_and_resume() == ([], [])
 
 
 def test_lower_queues_take_no_room_from_higher_ones_and_one_record_of_each_is_taken_ahead():
     flight = Flight(2, soon_s=1.0)
-    assert flight.flight.room_by_band(0.0) == {"h": 2, "m": 2, "l": 2}
-    assert flight.add("mml").flight.room_by_band(0.0) == {"h": 2, "m": 0, "l": 0}
+    assert flight.flight.count_records_to_fetch_by_band(0.0) == {"h": 2, "m": 2, "l": 2}
+    assert flight.add("mml").flight.count_records_to_fetch_by_band(0.0) == {"h": 2, "m": 0, "l": 0}
     assert flight.run(2) == "mm"
-    assert flight.flight.room_by_band(0.0) == {"h": 1, "m": 1, "l": 0}
-    assert flight.add("hm").flight.room(0.0) == 0
+    assert flight.flight.count_records_to_fetch_by_band(0.0) == {"h": 1, "m": 1, "l": 0}
+    assert flight.add("hm").flight.count_records_to_fetch(0.0) == 0
 
 
 # With a worker
@@ -211,7 +211,7 @@ def test_an_urgent_message_is_fetched_while_a_slow_one_runs_and_is_the_next(on_s
         assert may_end.wait(HANG_S)
 
     def has_fetched(band):
-        with worker.monitor as in_flight:
+        with worker.in_flight_lock as in_flight:
             return any(item.partition.topic.endswith(band) for item in in_flight._dispatcher)
 
     with banded(on_sqlite, local_url, handle, 1) as (broker, send):
@@ -236,7 +236,7 @@ def test_fresh_urgent_messages_do_not_hide_an_old_one_in_a_lower_queue(on_sqlite
         assert may_end.wait(HANG_S)
 
     def has_fetched(band):
-        with worker.monitor as in_flight:
+        with worker.in_flight_lock as in_flight:
             return any(item.partition.topic.endswith(band) for item in in_flight._dispatcher)
 
     with banded(on_sqlite, f"memqueue://{topic_prefix}", handle, 1) as (broker, send):
@@ -253,7 +253,7 @@ def test_fresh_urgent_messages_do_not_hide_an_old_one_in_a_lower_queue(on_sqlite
                 until(lambda: has_fetched(".h"))
                 turns = worker.loop_count
                 until(lambda: worker.loop_count > turns)
-                found = worker._maintenance.troubles._present()
+                found = worker._maintenance.stall_detector._find_current_trouble()
             finally:
                 may_end.set()
     assert found is not None
@@ -262,7 +262,7 @@ def test_fresh_urgent_messages_do_not_hide_an_old_one_in_a_lower_queue(on_sqlite
 
 def test_on_kafka_workers_share_each_band_evenly(pg_store, kafka_url):
     def bands_of(worker):
-        with worker.monitor as in_flight:
+        with worker.in_flight_lock as in_flight:
             return sorted(Counter(one.topic for one in in_flight.partitions).values())
 
     with (

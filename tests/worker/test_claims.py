@@ -66,8 +66,8 @@ def other(desk: Desk, _fast_time: None) -> Iterator[Other]:
 
 
 def waits(worker: Worker) -> bool:
-    with worker.monitor as in_flight:
-        return in_flight.waits_for_others() and not in_flight.unsettled()
+    with worker.in_flight_lock as in_flight:
+        return in_flight.waits_for_other_workers() and not in_flight.unsettled_work()
 
 
 @pytest.mark.parametrize("end", ["commits", "gives up", "dies"])

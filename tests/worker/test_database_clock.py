@@ -11,11 +11,11 @@ def test_what_goes_on_is_not_broken_and_a_pause_is_remembered() -> None:
     detector = PauseDetector(2.0, 10.0)
     for now_s in (11.0, 12.5, 14.0):
         detector.beat(now_s)
-    assert not detector.broke(10.0, 15.5)
-    assert detector.broke(10.0, 16.0), "it lasts"
+    assert not detector.has_paused_since(10.0, 15.5)
+    assert detector.has_paused_since(10.0, 16.0), "it lasts"
     detector.beat(17.0)
-    assert detector.broke(16.5, 17.5), "it ended after 16.5"
-    assert not detector.broke(17.0, 18.0), "it had ended before"
+    assert detector.has_paused_since(16.5, 17.5), "it ended after 16.5"
+    assert not detector.has_paused_since(17.0, 18.0), "it had ended before"
 
 
 @pytest.fixture
@@ -47,23 +47,23 @@ def test_a_watch_tells_which_side_stood_still_since_it_began(
         if ticks:
             clock._process.beat(time.now_s)
         if answers:
-            clock.answered()
+            clock.note_answer()
 
     clock, stop = DatabaseClock(2.0), threading.Event()
     stop.set()  # the test ticks in place of the clock thread
     clock.start(stop)
-    watched = clock.watch()
+    watched = clock.watch_for_silence()
     second(ticks=ticks, answers=answers)
     assert watched() is Silence.NONE
     second(ticks=ticks, answers=answers)
     assert watched() is silence, "it lasts"
     second()
-    later = clock.watch()
+    later = clock.watch_for_silence()
     second()
     assert (watched(), later()) == (silence, Silence.NONE)
 
 
 def test_a_clock_that_was_not_started_knows_no_silence(time: SimpleNamespace) -> None:
-    watched = DatabaseClock(2.0).watch()
+    watched = DatabaseClock(2.0).watch_for_silence()
     time.now_s += 60.0
     assert watched() is Silence.NONE

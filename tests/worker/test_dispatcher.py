@@ -17,7 +17,7 @@ from bothends.handling.transactions.batch import Batch
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.adaptive_concurrency import SOON_S, Width
+from bothends.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
 from bothends.worker.in_flight import InFlight
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
@@ -28,10 +28,10 @@ def flight_with(keys, threads=4, *, alone=False):
     """Each letter is a record's key, and a dot stands for none."""
     flight = InFlight(threads, 100)
     flight.assign([Partition("t", 0)])
-    flight.checked(1)
+    flight.mark_checked(1)
     if alone:
-        flight._width.ran(1000, -2.0, -1.0, 1.0)
-        flight._width.ran(1000, -1.0, 0.0, 1.0)
+        flight._concurrency.note_batch(1000, -2.0, -1.0, 1.0)
+        flight._concurrency.note_batch(1000, -1.0, 0.0, 1.0)
     flight.take_in(
         [Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(len(keys))],
         [None if key == "." else ("t", key.encode()) for key in keys],
@@ -60,7 +60,7 @@ def test_handlers_that_may_be_slow_share_the_keys_among_all_threads(keys, taken)
 def test_a_few_quick_messages_share_one_transaction_of_the_first_thread():
     flight = flight_with("abcd")
     for _ in range(50):
-        flight._width.ran(100, 0.0, 0.001, 0.0)
+        flight._concurrency.note_batch(100, 0.0, 0.001, 0.0)
     assert flight.hand_out(1, 100, 0.0) is None
     assert offsets(flight.hand_out(0, 100, 0.0)) == [0, 1, 2, 3]
 
@@ -68,7 +68,7 @@ def test_a_few_quick_messages_share_one_transaction_of_the_first_thread():
 def test_quick_messages_wait_for_the_next_transaction_of_a_thread_unless_it_is_slow():
     flight = flight_with("abcd")
     for _ in range(50):
-        flight._width.ran(100, 0.0, 0.001, 0.0)
+        flight._concurrency.note_batch(100, 0.0, 0.001, 0.0)
     flight.hand_out(0, 1, 0.0)
     assert flight.hand_out(1, 100, 0.0) is None
     flight.time_out(SOON_S)
@@ -90,17 +90,17 @@ def test_work_that_gets_on_but_does_not_end_delays_no_other_key(retry, alone):
     """A retry runs all that is parked behind it, and a batch may take many transactions."""
     flight = flight_with("ab")
     for _ in range(50):
-        flight._width.ran(100, 0.0, 0.001, 0.0)
-    flight._width.alone = alone
+        flight._concurrency.note_batch(100, 0.0, 0.001, 0.0)
+    flight._concurrency.is_single_threaded = alone
     if retry:
         flight.take_in_key(Lease(OrderingKey("t", True, b"a"), "retrying", 1))
     work = flight.hand_out(0, 1, 0.0)
     assert flight.hand_out(1, 100, 0.0) is None
-    flight.news = False
+    flight.has_news = False
     for step in range(1, 5):
         flight.enter(work, ["a delivery"], 100.0 + step)
         flight.time_out(step * SOON_S / 2)
-    assert flight.news
+    assert flight.has_news
     assert offsets(flight.hand_out(1, 100, 2 * SOON_S)) == [1]
 
 
@@ -108,19 +108,19 @@ def test_work_that_gets_on_but_does_not_end_delays_no_other_key(retry, alone):
 def test_a_slow_message_delays_only_its_own_key(keys, others):
     flight = flight_with(keys, alone=True)
     flight.hand_out(0, 1, 0.0)
-    flight.news = False
+    flight.has_news = False
     flight.time_out(SOON_S)
-    assert flight.news
+    assert flight.has_news
     assert offsets(flight.hand_out(1, 100, SOON_S)) == others
 
 
 def test_only_a_backlog_that_gets_on_lets_the_worker_poll_less_often():
-    assert flight_with("abcd").computes_for_s() == 0
+    assert flight_with("abcd").cpu_backlog_s() == 0
     flight = flight_with("abcd", alone=True)
     flight.hand_out(0, 1, 0.0)
-    assert flight.computes_for_s() == flight._width.seconds_for(3) > 0
+    assert flight.cpu_backlog_s() == flight._concurrency.estimate_s(3) > 0
     flight.time_out(SOON_S)
-    assert flight.computes_for_s() == 0
+    assert flight.cpu_backlog_s() == 0
 
 
 def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
@@ -138,7 +138,7 @@ def lines_per_event(places):
     """Returns the lines of Python that ``InFlight`` runs for an event, while all places wait and each key has more records."""
     flight, lines = InFlight(places, 100, coroutines=True), 0
     flight.assign([Partition("t", 0)])
-    flight.checked(1)
+    flight.mark_checked(1)
     records = [Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(3 * places)]
     flight.take_in(records, [("t", b"%d" % (n // 3)) for n in range(3 * places)])
     works = [flight.hand_out(index, 1, 0.0) for index in range(places)]
@@ -154,7 +154,7 @@ def lines_per_event(places):
     try:
         for work in works:
             flight.settle(work, work.items, 5.0)
-            assert offsets(flight.hand_out(flight.next_place(), 1, 5.0)) == [offsets(work)[0] + 1]
+            assert offsets(flight.hand_out(flight.next_slot(), 1, 5.0)) == [offsets(work)[0] + 1]
             flight.time_out(6.0)
     finally:
         sys.settrace(before)
@@ -168,12 +168,12 @@ def test_an_event_costs_no_more_with_many_places():
 def share_alone(alone_share, together_share, seconds=60, gain=4.0, **options):
     """Returns the share of the time in which one thread works alone, if the threads use these shares of a core, and all of
     them are ``gain`` times as fast as one."""
-    width, alone = Width(**options), []
+    width, alone = AdaptiveConcurrency(**options), []
     for step in range(seconds * 20):
-        alone.append(width.alone)
+        alone.append(width.is_single_threaded)
         for _ in range(1 if alone[-1] else 4):
             messages, share = (80, alone_share) if alone[-1] else (round(20 * gain), together_share / 4)
-            width.ran(messages, step / 20, (step + 1) / 20, share / 20)
+            width.note_batch(messages, step / 20, (step + 1) / 20, share / 20)
     return sum(alone) / len(alone)
 
 
@@ -185,17 +185,17 @@ def test_threads_that_wait_only_for_each_other_give_way_to_one():
 def test_a_transaction_for_each_message_gets_help_sooner(batch_max, share, threads):
     flight = InFlight(4, batch_max)
     for step in range(100):
-        flight._width.ran(3, step / 100, (step + 1) / 100, share / 100)
-    assert flight._width.alone == (threads == 1)
+        flight._concurrency.note_batch(3, step / 100, (step + 1) / 100, share / 100)
+    assert flight._concurrency.is_single_threaded == (threads == 1)
 
 
 def test_polls_may_wait_while_neither_records_nor_threads_are_lacking():
     flight = flight_with("abcdefghijkl", threads=2)
     first = flight.hand_out(0, 1, 0.0)
     assert flight.occupied_for_s() == 0
-    flight.wait_for_connection(first, 0.0)
+    flight.begin_connection_wait(first, 0.0)
     assert flight.occupied_for_s() > 1000
-    flight.got_connection(first, 0.0)
+    flight.end_connection_wait(first, 0.0)
     assert flight.hand_out(1, 1, 0.0)
     assert flight.occupied_for_s() == pytest.approx(10 * SOON_S / 2)
 
@@ -210,16 +210,16 @@ def test_threads_that_were_no_faster_than_one_are_tried_only_now_and_then():
 
 
 def test_a_short_dip_keeps_one_thread_however_long_the_worker_was_idle_before():
-    width = Width()
-    width.ran(100, 0.0, 0.25, 0.2)
-    width.ran(100, 0.25, 0.75, 0.4)
-    width.ran(100, 0.75, 1.0, 0.2)
-    assert width.alone
-    width.ran(100, 1.0, 1.25, 0.2)
+    width = AdaptiveConcurrency()
+    width.note_batch(100, 0.0, 0.25, 0.2)
+    width.note_batch(100, 0.25, 0.75, 0.4)
+    width.note_batch(100, 0.75, 1.0, 0.2)
+    assert width.is_single_threaded
+    width.note_batch(100, 1.0, 1.25, 0.2)
     alone = []
     for step in range(8):
-        width.ran(100, 60 + step / 4, 60.25 + step / 4, 0.3 / 4)
-        alone.append(width.alone)
+        width.note_batch(100, 60 + step / 4, 60.25 + step / 4, 0.3 / 4)
+        alone.append(width.is_single_threaded)
     assert alone == [True] * 5 + [False] * 3
 
 
@@ -235,7 +235,7 @@ def test_handlers_that_hardly_compute_are_never_tried_alone():
 @pytest.mark.parametrize("keyed", [True, False])
 @fast_time
 def test_a_backlog_passes_a_handler_that_waits_although_one_thread_worked_alone(pg_store, monkeypatch, keyed):
-    monkeypatch.setattr(Width, "ran", lambda self, *_: setattr(self, "alone", True))
+    monkeypatch.setattr(AdaptiveConcurrency, "note_batch", lambda self, *_: setattr(self, "is_single_threaded", True))
     go_on, ids = threading.Event(), [str(n) for n in range(40)]
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{uuid.uuid4().hex}")) as broker:
 
@@ -297,10 +297,10 @@ def test_coroutines_get_help_sooner_than_threads():
 
 
 def test_batches_that_outlast_a_decision_give_way_to_one_thread_too():
-    width = Width()
+    width = AdaptiveConcurrency()
     for second in range(3):
         for thread in range(4):
-            width.ran(100, second + thread / 100, second + 1 + thread / 100, 0.2)
-        if width.alone:
+            width.note_batch(100, second + thread / 100, second + 1 + thread / 100, 0.2)
+        if width.is_single_threaded:
             break
-    assert width.alone
+    assert width.is_single_threaded

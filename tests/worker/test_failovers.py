@@ -11,13 +11,13 @@ from bothends.worker.in_flight import InFlight
 
 
 def _retrying(*, goes_back=False):
-    in_flight = InFlight(1, 10, goes_back=goes_back)
+    in_flight = InFlight(1, 10, positions_in_database=goes_back)
     in_flight.assign([Partition("t", 0)])
-    in_flight.checked(in_flight.unchecked())
+    in_flight.mark_checked(in_flight.unchecked_assignment())
     in_flight.take_in_key(Lease(OrderingKey("t", True, b"key"), "retrying", 1))
     work = in_flight.hand_out(0, 10, 0.0)
     work.transaction = SimpleNamespace(deliveries=[])
-    in_flight.reached(work, "primary")
+    in_flight.note_server(work, "primary")
     return in_flight, work
 
 
@@ -25,25 +25,29 @@ def _retrying(*, goes_back=False):
 def test_a_retry_that_has_read_its_key_on_another_server_commits_nothing(goes_back):
     in_flight, work = _retrying(goes_back=goes_back)
     work.transaction.deliveries.append("parked")
-    in_flight.reached(work, "primary")
-    assert (in_flight.may_commit(work), in_flight.must_go_back()) == (True, False)
-    in_flight.reached(work, "standby")
-    assert (in_flight.may_commit(work), in_flight.must_go_back(), in_flight.must_go_back()) == (False, goes_back, False)
+    in_flight.note_server(work, "primary")
+    assert (in_flight.may_commit(work), in_flight.take_rejoin_request()) == (True, False)
+    in_flight.note_server(work, "standby")
+    assert (in_flight.may_commit(work), in_flight.take_rejoin_request(), in_flight.take_rejoin_request()) == (
+        False,
+        goes_back,
+        False,
+    )
     assert bool(in_flight.partitions) != goes_back
 
 
 def test_a_retry_that_has_read_nothing_keeps_its_lease():
     in_flight, work = _retrying()
-    in_flight.reached(work, "standby")
+    in_flight.note_server(work, "standby")
     assert in_flight.may_commit(work)
 
 
 def test_an_outside_call_is_not_torn_off_until_the_time_to_stop_is_over():
     in_flight, work = _retrying()
     work.transaction.deliveries.append("parked")
-    in_flight.reached(work, "standby")
+    in_flight.note_server(work, "standby")
     assert in_flight.must_cancel(work)
-    in_flight.calling(work, "charge", True)
+    in_flight.note_effect_call(work, "charge", True)
     assert not in_flight.must_cancel(work)
     in_flight.halt()
     assert in_flight.must_cancel(work)

@@ -44,13 +44,13 @@ def broker() -> Iterator[Broker]:
 
 
 def lose_partitions(worker: Worker) -> None:
-    with worker.monitor as in_flight:
-        in_flight.expire()
+    with worker.in_flight_lock as in_flight:
+        in_flight.revoke()
 
 
 def is_idle(worker: Worker) -> bool:
-    with worker.monitor as in_flight:
-        return not in_flight.unsettled()
+    with worker.in_flight_lock as in_flight:
+        return not in_flight.unsettled_work()
 
 
 def discarded(caplog: pytest.LogCaptureFixture) -> list[tuple[str, Any, str]]:
@@ -119,8 +119,8 @@ def test_a_coroutine_is_not_cancelled_because_its_partition_has_moved(desk: Desk
         try:
             await asyncio.wait_for(begun.wait(), HANG_S)
             lose_partitions(run.worker)
-            with run.worker.monitor as in_flight:
-                assert not any(map(in_flight.must_cancel, in_flight.unsettled()))
+            with run.worker.in_flight_lock as in_flight:
+                assert not any(map(in_flight.must_cancel, in_flight.unsettled_work()))
         finally:
             go_on.set()
             await asyncio.to_thread(run.stop)
@@ -131,23 +131,23 @@ def test_a_coroutine_is_not_cancelled_because_its_partition_has_moved(desk: Desk
 
 def begun_work(flight: InFlight, *names: tuple[str, str]) -> Work:
     flight.assign([A])
-    flight.checked(1)
+    flight.mark_checked(1)
     flight.take_in([Record(RecordPosition(*A, n), None, b"", (), 0) for n in range(len(names))], [None] * len(names))
     work = flight.hand_out(0, len(names), 0.0)
-    flight.reached(work, "first server")
-    flight.name(work, names)
+    flight.note_server(work, "first server")
+    flight.name_records(work, names)
     assert flight.begin(work)
     return work
 
 
 def test_some_runs_end_with_their_partition() -> None:
-    flights = [InFlight(1, 10, goes_back=True) for _ in range(4)]
+    flights = [InFlight(1, 10, positions_in_database=True) for _ in range(4)]
     works = [begun_work(flight, ("s", "1"), ("s", "2") if n else ("", "")) for n, flight in enumerate(flights)]
     for flight in flights:
-        flight.expire()
-    flights[1].made_anew({"t"})
-    flights[2].reached(works[2], "second server")
-    assert [flight.refusal(work) for flight, work in zip(flights, works, strict=True)] == [
+        flight.revoke()
+    flights[1].note_topics_recreated({"t"})
+    flights[2].note_server(works[2], "second server")
+    assert [flight.reason_not_to_commit(work) for flight, work in zip(flights, works, strict=True)] == [
         "its partition was taken away, and a message of its transaction has no inbox row",
         "its topic was deleted and made anew",
         "the database has failed over or was restarted",
@@ -158,15 +158,15 @@ def test_some_runs_end_with_their_partition() -> None:
 def test_a_message_without_a_key_waits_for_its_own_run_when_its_partition_returns() -> None:
     flight = InFlight(2, 10)
     first = begun_work(flight, ("s", "1"))
-    flight.expire()
+    flight.revoke()
     flight.assign([A])
-    flight.checked(2)
+    flight.mark_checked(2)
     flight.take_in([Record(RecordPosition(*A, 0), None, b"", (), 0)], [None])
     flight.time_out(0.0), flight.time_out(1.0)  # the first thread is seen to be slow
-    assert list(flight.name(flight.hand_out(1, 1, 1.0), [("s", "1")])) == []
-    assert (flight.hand_out(1, 1, 1.0), flight.waits_for_others()) == (None, False)
+    assert list(flight.name_records(flight.hand_out(1, 1, 1.0), [("s", "1")])) == []
+    assert (flight.hand_out(1, 1, 1.0), flight.waits_for_other_workers()) == (None, False)
     flight.settle(first, first.items, 2.0)
-    assert list(flight.name(flight.hand_out(0, 1, 2.0), [("s", "1")])) == [0]
+    assert list(flight.name_records(flight.hand_out(0, 1, 2.0), [("s", "1")])) == [0]
 
 
 def test_a_late_run_does_not_commit_once_another_reader_has_found_the_topic_made_anew(desk: Desk) -> None:

@@ -101,7 +101,7 @@ def test_heartbeats_go_on_beside_a_running_handler_and_never_through_its_connect
         return desk.sql(f"select beat from {desk.table('sessions')} where split_part(name, '@', 1) = :pid", pid=str(pids[0]))
 
     def renew_now() -> None:
-        worker.host._chores._pulse._beat_at_s = 0.0
+        worker.host._maintenance_thread._heartbeat._beat_at_s = 0.0
 
     desk.declare(handler, concurrency=1, timeout_s=HANG_S, retry=Retry(attempts=1))
     with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:

@@ -61,7 +61,7 @@ def test_with_one_connection_it_goes_on_and_the_pulse_comes_first(
 
         with working(desk, broker, lease_s=0.4) as worker:
             desk.sql("update bothends.consumers set paused = true")
-            until(lambda: "operator" in worker.monitor._in_flight._pauses)
+            until(lambda: "operator" in worker.in_flight_lock._in_flight._pauses)
             assert {vars(one)["event"] for one in caplog.records if one.levelno >= logging.WARNING} == {"fewer_connections"}
             with psycopg.connect(pg_database) as other:
                 other.execute("lock table bothends.parked")
@@ -156,7 +156,7 @@ def test_a_worker_whose_subscription_breaks_while_a_handler_runs_leaves_its_host
     monkeypatch.setattr(run.worker._subscription, "poll", broken)
     try:
         until(run.failed)
-        assert run.worker._maintenance.leaves, "the host would report it as alive for ever"
+        assert run.worker._maintenance.is_leaving, "the host would report it as alive for ever"
         assert desk.effects() == (["1"] if isinstance(error, ConfigError) else [])
     finally:
         may_end.set()
@@ -171,7 +171,7 @@ def test_a_slow_borrower_gets_the_others_a_third_connection_for_a_while(desk: De
     monkeypatch.setattr(host_connections, "_SLOW_S", 0.01)
     host = Host(desk.store)
     with (
-        closing(host.connections.borrower(Rank.PULSE)),
+        closing(host.connections.borrower(Rank.HEARTBEAT)),
         closing(host.connect()) as purge,
         closing(host.connect_briefly()) as chores,
     ):

@@ -31,11 +31,11 @@ def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPat
     flight = FetchedRecords(records_max=20, partition_max=5)
     for _ in range(5):
         flight.add(A, 1)
-    assert (flight.fill(A, 4), flight.fill(A, 1), flight.fill(B, 4)) == (1.0, 0.25, 0.0)
+    assert (flight.fill_ratio(A, 4), flight.fill_ratio(A, 1), flight.fill_ratio(B, 4)) == (1.0, 0.25, 0.0)
     flight.add(B, 600)
-    assert flight.fill(B, 2) > 1 > flight.fill(B, 1) > 0.5
-    flight.done(B, 600)
-    assert flight.fill(B, 2) == 0
+    assert flight.fill_ratio(B, 2) > 1 > flight.fill_ratio(B, 1) > 0.5
+    flight.remove(B, 600)
+    assert flight.fill_ratio(B, 2) == 0
     flight.forget([A])
     assert len(flight) == 0
 
@@ -43,13 +43,13 @@ def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPat
 def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1_000_000)
     flight = FetchedRecords(10_000, 10_000)
-    assert flight.poll_max() == 15
+    assert flight.max_records_to_poll() == 15
     for _ in range(50):
         flight.add(A, 100)
-    assert flight.poll_max() == 500
+    assert flight.max_records_to_poll() == 500
     for _ in range(9):
         flight.add(A, 100_000)
-    assert flight.poll_max() == 1
+    assert flight.max_records_to_poll() == 1
 
 
 @fast_time
@@ -69,8 +69,8 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
 
     desk.declare(handler, concurrency=1, timeout_s=HANG_S)
     with working(desk, broker) as worker:
-        until(lambda: bool(worker.monitor._in_flight._paused))
-        with worker.monitor as in_flight:
+        until(lambda: bool(worker.in_flight_lock._in_flight._paused))
+        with worker.in_flight_lock as in_flight:
             assert len(in_flight) == 16
         go_on.set()
         until(lambda: len(desk.effects()) == 100)
@@ -80,7 +80,7 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
 def test_retries_that_are_always_due_leave_records_a_turn_each_second() -> None:
     flight = InFlight(1, 1)
     flight.assign([A])
-    flight.checked(flight.unchecked())
+    flight.mark_checked(flight.unchecked_assignment())
     records = [Record(RecordPosition("t", 0, offset), None, b"{}", (), 0) for offset in range(2)]
     flight.take_in(records, [None, None])
     turns = ""
@@ -96,7 +96,7 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
     """Otherwise the lease of a job's next run would end while it runs, and a second worker would start it too."""
     flight = InFlight(1, 1)
     old, new = (Lease(OrderingKey("t", True, b"k"), "retrying", 1) for _ in range(2))
-    flight.checked(0)
+    flight.mark_checked(0)
     flight.take_in_key(old)
     work = flight.hand_out(0, 1, 0.0)
     assert work.lease is old
@@ -131,7 +131,7 @@ def flight_with(*partitions: Partition) -> InFlight:
     """One thread, with a record of each of ``partitions``. A record's offset is its place among them."""
     flight = InFlight(1, 100)
     flight.assign(set(partitions))
-    flight.checked(1)
+    flight.mark_checked(1)
     flight.take_in(
         [Record(RecordPosition(*one, n), None, b"", (), 0) for n, one in enumerate(partitions)], [None] * len(partitions)
     )
@@ -152,15 +152,15 @@ def test_a_key_waits_for_its_thread_if_its_partition_goes_while_its_records_run(
         flight.take_in([Record(RecordPosition(*partition, offset), key, b"", (), 0)], [("t", key)])
 
     flight.assign([A, B])
-    flight.checked(1)
+    flight.mark_checked(1)
     take_in(A, 0, b"key")
     take_in(B, 0, b"key")
-    flight.expire([A])
+    flight.revoke([A])
     running = flight.hand_out(0, 2, 0.0)
-    flight.expire([B])
+    flight.revoke([B])
     assert not flight.may_commit(running)
     flight.assign([B])
-    flight.checked(2)
+    flight.mark_checked(2)
     take_in(B, 0, b"key")
     assert flight.hand_out(1, 3, 0.0) is None
     flight.settle(running, [], 0.1)

@@ -40,7 +40,7 @@ class Process:
 
     def __init__(self, stack: ExitStack, store: Store) -> None:
         self.stack, self.store, self.host = stack, store, Host(store)
-        self.host.expect(lease_s=2.0)
+        self.host.register_lease(lease_s=2.0)
         self.loop = stack.enter_context(running_loop())
         self.brokers: dict[Desk, MemoryBroker] = {}
         self.workers: dict[Desk, Worker] = {}
@@ -293,8 +293,8 @@ def test_waiting_for_a_connection_counts_for_no_timeout(process: Process, waits:
     gate.set()
     until(lambda: process.is_waiting(desk))
     worker, before = process.workers[desk], process.loop.time
-    with worker.monitor as in_flight:
-        [work] = in_flight.unsettled()
+    with worker.in_flight_lock as in_flight:
+        [work] = in_flight.unsettled_work()
         work.waits_since_s -= 2 * HANG_S
         work.deadline_s -= 2 * HANG_S
     process.loop.time = lambda: before() + 2 * HANG_S
@@ -314,7 +314,7 @@ def test_an_abandoned_handler_keeps_no_connection_from_others(process: Process, 
     until(lambda: waits.pids)
     process.send(other, 1)
     until(lambda: process.is_waiting(other))
-    [thread] = process.workers[stuck]._crew.threads.values()
+    [thread] = process.workers[stuck]._thread_pool.threads.values()
     time_out(process.workers[stuck])
     assert until(lambda: stuck.rows("reason", "dead_letters")) == [("handler_timeout",)]
     waits.gate.set()
@@ -450,8 +450,8 @@ def test_a_call_counts_as_running_until_its_result_is_stored(process: Process, w
     until(lambda: waits.pids)
     gate.set()
     until(lambda: process.is_waiting(desk))
-    with process.workers[desk].monitor as in_flight:
-        [work] = in_flight.unsettled()
+    with process.workers[desk].in_flight_lock as in_flight:
+        [work] = in_flight.unsettled_work()
         work.void = "a failover"
         assert (len(in_flight.duties().effects), in_flight.must_cancel(work)) == (1, False)
     waits.gate.set()
@@ -467,9 +467,9 @@ def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Wai
     process.send(process.consumer(waits.handle), 1)
     until(lambda: waits.pids)
     worker = process.workers[desk]
-    with worker.monitor as in_flight:
+    with worker.in_flight_lock as in_flight:
         in_flight.halt()
-    until(lambda: worker._crew.join(0.0))
+    until(lambda: worker._thread_pool.join(0.0))
     process.runs[desk].stop()
     assert desk.rows("voided", "runs") == [(True,)]
 
@@ -527,7 +527,7 @@ def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkey
     monkeypatch.setattr(PostgresqlAsyncConnection, "close", close_slowly)
     process.send(desk := process.consumer(handler, effects=True), 1)
     until(lambda: handled(desk))
-    until(lambda: not process.workers[desk]._crew.threads[0]._busy)
+    until(lambda: not process.workers[desk]._thread_pool.threads[0]._busy_tasks)
     cut_all(desk)
     asyncio.run_coroutine_threadsafe(end_call(), process.loop).result(HANG_S)
     assert not process.host.lender._lending._lent
@@ -559,8 +559,8 @@ def test_after_a_failover_results_are_stored_and_no_call_begins(process: Process
         return "another"
 
     desk = process.consumer(handler, effects=True)
-    with process.workers[desk].monitor as in_flight:
-        in_flight._goes_back = True
+    with process.workers[desk].in_flight_lock as in_flight:
+        in_flight._positions_in_database = True
     process.send(desk, 2)
     until(lambda: len(waiting) == 2)
     monkeypatch.setattr(process.store.sessions, "server", server)
@@ -601,10 +601,10 @@ def test_after_a_failover_no_call_begins_beside_one_that_runs(process: Process, 
 
     process.send(desk := process.consumer(coroutine if is_async else plain, effects=True), 1)
     assert paying.wait(HANG_S)
-    with process.workers[desk].monitor as in_flight:
-        [work] = in_flight.unsettled()
+    with process.workers[desk].in_flight_lock as in_flight:
+        [work] = in_flight.unsettled_work()
         work.void = "a failover"
-        in_flight.expire()
+        in_flight.revoke()
     void.set()
     until(lambda: calls or ("ship", "not_sent") in desk.rows("name, state", "effects"))
     paid.set()

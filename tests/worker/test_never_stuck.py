@@ -156,7 +156,7 @@ def test_a_newer_event_runs_when_the_old_release_has_left(desk: Desk, broker: Br
 def test_the_end_of_an_old_lease_leaves_the_keys_new_lease_to_be_renewed() -> None:
     in_flight, key = InFlight(1, 10), OrderingKey(TOPIC, True, b"a")
     old, new = Lease(key, "retrying", 1), Lease(key, "retrying", 2)
-    in_flight.checked(0)
+    in_flight.mark_checked(0)
     in_flight.take_in_key(old)
     work = in_flight.hand_out(0, 10, 0.0)
     in_flight.take_in_key(new)

@@ -258,7 +258,7 @@ def test_a_database_that_lets_nobody_in_pauses_consumption(desk: Desk, broker: B
         server.execute(f'alter database "{name}" allow_connections false')
         server.execute("select pg_terminate_backend(pid) from pg_stat_activity where datname = %s", [name])
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 30)])
-        until(lambda: worker.monitor.wait_for(lambda in_flight: in_flight.duties().stalls, 0))
+        until(lambda: worker.in_flight_lock.wait_for(lambda in_flight: in_flight.duties().stalls, 0))
         assert lag(desk, broker) == 28
         server.execute(f'alter database "{name}" allow_connections true')
         until(lambda: lag(desk, broker) == 0)
@@ -307,7 +307,7 @@ def test_a_handler_that_has_come_to_its_end_is_not_abandoned_any_more(desk: Desk
     """It may return after its deadline, but before the poll thread looks: the work would be finished twice."""
     desk.declare(lambda event, ctx: desk.note(ctx))
     in_flight = InFlight(1, 10)
-    in_flight.checked(0)
+    in_flight.mark_checked(0)
     in_flight.take_in_key(Lease(OrderingKey(TOPIC, True, b"a"), "retrying", 1))
     work = in_flight.hand_out(0, 10, 0.0)
     assert in_flight.enter(work, desk.read(desk.record("1", "a")), 1.0)
@@ -315,7 +315,7 @@ def test_a_handler_that_has_come_to_its_end_is_not_abandoned_any_more(desk: Desk
     assert in_flight.time_out(math.inf) == []
     assert in_flight.may_commit(work)
     in_flight.settle(work, [], 2.0)
-    assert (in_flight.duties().leases, in_flight._dispatcher._held) == ((), set())
+    assert (in_flight.duties().leases, in_flight._dispatcher._locked_keys) == ((), set())
 
 
 @only_sqlite
@@ -326,7 +326,7 @@ def test_a_locked_file_pauses_consumption(desk: Desk, broker: Broker) -> None:
         until(lambda: lag(desk, broker) == 0)
         desk.connection.begin()
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 10)])
-        until(lambda: worker.monitor.wait_for(InFlight.unsettled, 0))
+        until(lambda: worker.in_flight_lock.wait_for(InFlight.unsettled_work, 0))
         assert lag(desk, broker) == 8
         desk.connection.rollback()
         until(lambda: lag(desk, broker) == 0)

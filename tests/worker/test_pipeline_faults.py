@@ -120,7 +120,7 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         with working(pg, broker, transaction_s=1000, exit=exits.append) as worker:
             until(lambda: pg.effects() == IDS)
             assert exits == []
-            until(lambda: not worker._crew._abandoned)
+            until(lambda: not worker._thread_pool._abandoned)
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:

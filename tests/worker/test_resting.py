@@ -29,7 +29,7 @@ def desk(pg_database: str) -> Iterator[Desk]:
 @pytest.fixture
 def broker(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     be_patient(monkeypatch)
-    monkeypatch.setattr("bothends.worker.worker._REST_S", LONG_S)
+    monkeypatch.setattr("bothends.worker.worker._IDLE_SLEEP_S", LONG_S)
     with closing(open_broker(desk.store.url)) as opened:
         opened.create_topic(TOPIC, 2)
         yield opened.grouped(desk.store)
@@ -39,9 +39,9 @@ def until_it_rests(worker: Worker) -> None:
     """Waits for turns, as probes count them, between which the poll thread has not polled."""
 
     def has_rested() -> bool:
-        idle_turns, turns = worker.idle_turns, worker.loop_count
+        idle_turns, turns = worker.idle_loop_count, worker.loop_count
         until(lambda: worker.loop_count > turns + 2)
-        return worker.idle_turns == idle_turns > 0
+        return worker.idle_loop_count == idle_turns > 0
 
     until(has_rested)
 

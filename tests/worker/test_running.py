@@ -149,9 +149,9 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
     gate = Gate()
     desk.declare(getattr(gate, kind), timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
-    turns, store = list[None](), LongCalls.store
+    turns, store = list[None](), LongCalls.store_changes
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(LongCalls, "store", lambda *given: (store(*given), turns.append(None)))
+        patch.setattr(LongCalls, "store_changes", lambda *given: (store(*given), turns.append(None)))
         with held(desk, broker, gate, **BATCHES):
             assert [len(json.loads(names)) for (names,) in desk.rows("messages", "runs")] == [3]
             turns.clear()
@@ -161,8 +161,8 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
 
 
 def test_a_long_call_is_stored_once(desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    gate, turns, store = Gate(), list[None](), LongCalls.store
-    monkeypatch.setattr(LongCalls, "store", lambda *given: (store(*given), turns.append(None)))
+    gate, turns, store = Gate(), list[None](), LongCalls.store_changes
+    monkeypatch.setattr(LongCalls, "store_changes", lambda *given: (store(*given), turns.append(None)))
     desk.declare(gate.plain, timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
     with held(desk, broker, gate, **BATCHES):

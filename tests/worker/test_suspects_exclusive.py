@@ -16,7 +16,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.commands import Turn
 from bothends.stores import Store
-from bothends.worker.suspect_isolation import EXCLUSIVE_S, Isolation
+from bothends.worker.suspect_isolation import EXCLUSIVE_S, SuspectIsolation
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, working
@@ -60,8 +60,8 @@ class Shop:
 
 @pytest.fixture
 def shop(desk: Desk, store: Store, _fast_time: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
-    isolation = Isolation()
-    monkeypatch.setattr("tests.worker.working.Isolation", lambda: isolation)
+    isolation = SuspectIsolation()
+    monkeypatch.setattr("tests.worker.working.SuspectIsolation", lambda: isolation)
     with closing(Desk(store)) as other, closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 1)
         yield Shop(desk, other, broker)

@@ -296,7 +296,7 @@ def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, 
         yield from ()
         return {one.name for one in envelopes}
 
-    monkeypatch.setattr(slot.Place, "_in_inbox", all_are_known)
+    monkeypatch.setattr(slot.Slot, "_find_duplicates_in_inbox", all_are_known)
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
 
 

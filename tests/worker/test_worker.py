@@ -148,7 +148,7 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
     with working(desk, broker, exit=exits.append, observe=told.append) as worker:
         until(lambda: lag(desk, broker) == 0)
         assert exits == []
-        until(lambda: not worker._crew._abandoned)
+        until(lambda: not worker._thread_pool._abandoned)
     assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
 
 
@@ -223,7 +223,7 @@ def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Bro
     run_ = Run(desk, broker)
     assert entered.wait(HANG_S)
     run_.ask_to_stop()
-    until(lambda: run_.worker.monitor.wait_for(lambda in_flight: in_flight.phase is Phase.STOPPING, 0))
+    until(lambda: run_.worker.in_flight_lock.wait_for(lambda in_flight: in_flight.phase is Phase.STOPPING, 0))
     release.set()
     run_.stop()
     assert desk.effects() == ["1"]
@@ -346,10 +346,10 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
     early: list[bool] = []
     looks: list[tuple[InFlight, int, object]] = []
     inbox = type(desk.store.inbox)
-    read, next_place = inbox.open_runs, InFlight.next_place
+    read, next_slot = inbox.open_runs, InFlight.next_slot
 
     def look(in_flight: InFlight) -> int | None:
-        place = next_place(in_flight)
+        place = next_slot(in_flight)
         looks.append((in_flight, len(in_flight), place is not None))
         return place
 
@@ -360,7 +360,7 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
             early.append(any(work for _, _, work in looks))
         return (yield from read(self, *arguments))
 
-    monkeypatch.setattr(InFlight, "next_place", look)
+    monkeypatch.setattr(InFlight, "next_slot", look)
     monkeypatch.setattr(inbox, "open_runs", open_runs)
     desk.declare(lambda event, ctx: ran.append(ctx.message.id), concurrency=1)
     publish(broker, desk, [("1", "a")])
@@ -395,7 +395,7 @@ def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
     desk.sql(f"update {desk.table('consumers')} set paused = true where id = :id returning id", id=desk.config.number)
     publish(broker, desk, [("1", "a")])
     if not reports:
-        monkeypatch.setattr("bothends.worker.maintenance.Maintenance.hear", lambda *_, **__: None)
+        monkeypatch.setattr("bothends.worker.maintenance.Maintenance.apply_poll_result", lambda *_, **__: None)
     with working(desk, broker) as worker:
         until(lambda: bool(assigned(worker)))
         turn = worker.loop_count
@@ -449,7 +449,7 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     with working(desk, broker, observe=told.append, transaction_s=60) as worker:
         until(lambda: len(desk.effects()) == 4)
         until(lambda: lag(desk, broker) == 0)
-        assert len(worker._crew._abandoned) == stuck
+        assert len(worker._thread_pool._abandoned) == stuck
         release.set()
     assert calls == [1, 3, 1, 1, 1]
     assert desk.attempts() == [("0", 1), ("1", 1), ("2", 1), ("3", 1)]

@@ -16,8 +16,8 @@ from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.message import RecordPosition
 from bothends.worker import Worker
 from bothends.worker.maintenance import Maintenance
-from bothends.worker.suspect_isolation import Isolation
-from bothends.worker.thread_pool import Crew
+from bothends.worker.suspect_isolation import SuspectIsolation
+from bothends.worker.thread_pool import ThreadPool
 from tests.models.simulation import SimulatedStore
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk
@@ -40,24 +40,24 @@ def session_is_over(desk: Desk, pid: int) -> bool:
 
 def time_out(worker: Worker) -> None:
     """Makes the deadline of each running synchronous handler due."""
-    with worker.monitor as in_flight:
-        for work in in_flight.unsettled():
+    with worker.in_flight_lock as in_flight:
+        for work in in_flight.unsettled_work():
             work.deadline_s = 0.0
 
 
 def return_when_abandoned(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Returns an event that is set when a handler's work was taken from it. Its thread ends before the next one begins,
     and before its session is ended."""
-    may_return, replace = threading.Event(), Crew.replace
+    may_return, replace = threading.Event(), ThreadPool.replace_threads
 
-    def replace_late(crew: Crew, late: Sequence[Any]) -> None:
+    def replace_late(pool: ThreadPool, late: Sequence[Any]) -> None:
         for one in late:
             may_return.set()
-            assert crew.threads[one.work.thread].join(HANG_S)
-        replace(crew, late)
+            assert pool.threads[one.work.thread].join(HANG_S)
+        replace(pool, late)
 
-    monkeypatch.setattr(Crew, "replace", replace_late)
-    monkeypatch.setattr(Maintenance, "_end_abandoned", lambda maintenance: None)
+    monkeypatch.setattr(ThreadPool, "replace_threads", replace_late)
+    monkeypatch.setattr(Maintenance, "_end_abandoned_sessions", lambda maintenance: None)
     return may_return
 
 
@@ -93,7 +93,9 @@ class Run:
             self._thread.start()
         else:
             lend_to_sqlite(desk.connection.driver, stage.clock)
-            self.worker = Worker(desk.consumer, SimulatedStore(desk.store, stage), broker, isolation=Isolation(), **options)
+            self.worker = Worker(
+                desk.consumer, SimulatedStore(desk.store, stage), broker, isolation=SuspectIsolation(), **options
+            )
             [self._thread] = stage.start("worker", lambda _: self._target()).threads
         assert self._ready.wait(HANG_S)
 
@@ -112,7 +114,7 @@ class Run:
         self.ask_to_stop()
         join(self._thread)
         if maintenance := getattr(self.worker, "_maintenance", None):  # the worker waits only a second for it
-            assert self.worker.host.dismiss(maintenance, HANG_S)
+            assert self.worker.host.remove_worker(maintenance, HANG_S)
         if self.error is not None:
             raise self.error
 

@@ -77,8 +77,8 @@ class _Member:
     component: Component
     ready_at: float = math.inf
 
-    def has_made_way(self) -> bool:
-        return self.component.ended or self.worker.has_made_way
+    def has_handed_over(self) -> bool:
+        return self.component.ended or self.worker.has_handed_over
 
 
 class Replacement:
@@ -142,7 +142,7 @@ class Replacement:
             self._woken.clear()
             ends = self._ends or stop.is_set()
             self._look(self._runs)
-            if self.has_begun and all(member.has_made_way() for member in self._members):
+            if self.has_begun and all(member.has_handed_over() for member in self._members):
                 stop.set()
                 self._parent.hand_over(handover())
                 self.has_handed_over = True
@@ -156,7 +156,7 @@ class Replacement:
         with self._lock:
             self._ends = True
             for member in self._members:
-                member.worker.hurry()
+                member.worker.begin_stop_timeout()
         self._woken.set()
 
     def _look(self, runs: int) -> None:
@@ -191,7 +191,7 @@ class Replacement:
 
     def _retire(self, now: float) -> None:
         """The successor cannot begin while a run needs its partition. So such consumers go first, and the others work on."""
-        first = [one for one in self._members if one.worker.needs_partitions() and not one.has_made_way()]
+        first = [one for one in self._members if one.worker.needs_partitions() and not one.has_handed_over()]
         for member in first or self._members:
             turn_ends_at = min(member.ready_at + _TURN_S, self._began_at + _TURN_MAX_S)
             if member.worker.group in self._have_run or now >= turn_ends_at:

@@ -77,7 +77,7 @@ class ManifestReader:
 
     def is_registered(self) -> bool:
         """Returns whether the worker has joined its group, and learns from its start."""
-        if not self.group and (registration := self._worker.reads_as) is not None:
+        if not self.group and (registration := self._worker.active_registration) is not None:
             self.consumer_id = registration.row.id
             self.group = registration.row.group
             self.has_open = registration.has_open_manifests
@@ -168,7 +168,7 @@ class ManifestReader:
         """Another worker's slow handler keeps back messages that this one never sees. With bands of priority, new events
         that are there say nothing of older ones."""
         complete = complete and not self._consumer.reads_bands
-        before, self._idle_count = self._idle_count, self._worker.idle_turns
+        before, self._idle_count = self._idle_count, self._worker.idle_loop_count
         if (before == self._idle_count and not complete) or outages.lasting([self.name, self.group], 0.0):
             return False
         slow = has_slow_run(self._store.admin, self.consumer_id, slow_s=_SLOW_S, limit_s=self._consumer.timeout_s + _SLOW_S)

@@ -1,4 +1,4 @@
-"""Tells applications apart by their handlers, since a copied service may have kept every other name."""
+"""Tells applications apart by their handlers, since a copied service may share every other name with its original."""
 
 from __future__ import annotations
 
@@ -23,25 +23,25 @@ def application_of(consumer: Consumer) -> str:
     The checksum covers each handler's event type, file name and name, and the names and strings in its code. It must not
     depend on the directory or on how the module was imported: those may differ for good between workers of one application.
     """
-    handlers = {type_: _described(handler.function) for type_, handler in sorted(consumer.handlers.items())}
+    handlers = {type_: _describe_handler(handler.function) for type_, handler in sorted(consumer.handlers.items())}
     label = " ".join(name for name, _ in handlers.values())
     return f"{label[:_LABEL_MAX]} #{sha256(ascii(handlers).encode()).hexdigest()[:8]}"
 
 
-def _described(function: Callable[..., Any]) -> tuple[str, list[str]]:
+def _describe_handler(function: Callable[..., Any]) -> tuple[str, list[str]]:
     function = inspect.unwrap(function.func if isinstance(function, partial) else function)
     body = function if inspect.isroutine(function) else type(function).__call__
     code = getattr(body, "__code__", None)
     if code is None:  # compiled
         return name_of(function), []
-    return f"{PurePath(code.co_filename).name}:{name_of(function)}", sorted(set(_words(code)) - {body.__doc__})
+    return f"{PurePath(code.co_filename).name}:{name_of(function)}", sorted(set(_find_names_and_strings(code)) - {body.__doc__})
 
 
-def _words(code: CodeType) -> Iterator[str]:
+def _find_names_and_strings(code: CodeType) -> Iterator[str]:
     """Yields names and strings. Bytecode changes with each Python, and the source file may have changed since its import."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _words(constant)
+            yield from _find_names_and_strings(constant)
         elif isinstance(constant, str):
             yield constant

@@ -18,12 +18,12 @@ from bothends.worker.shared_state import SharedState
 
 __all__ = ["Claims"]
 
-_LOOK_S = 0.25
-"""Seconds between two looks at the markers while a record is held back."""
-_LOOK_SHARE = 20
-"""Those looks take at most a twentieth of the time."""
+_READ_EVERY_S = 0.25
+"""Seconds between two reads of the markers while a record is held back."""
+_READ_SHARE = 20
+"""Those reads take at most a twentieth of the time."""
 _WATCHED_LEASES = 2
-"""The pulse needs up to so many leases to find that a worker behind a pooler has died."""
+"""The heartbeat thread needs up to so many leases to find that a worker behind a pooler has died."""
 
 
 class Claims:
@@ -31,44 +31,48 @@ class Claims:
 
     def __init__(self, shared: SharedState) -> None:
         self._config = shared.config
-        self._monitor = shared.monitor
+        self._in_flight_lock = shared.in_flight_lock
         self._host = shared.host
-        self._ends_at: dict[int, float] = {}
+        self._claim_ends_at: dict[int, float] = {}
         """For each marker of a working process, when it stops being a claim (monotonic seconds)."""
-        self._suspected: set[int] = set()
+        self._suspect_markers: set[int] = set()
         """The markers whose messages were loaded as suspects."""
-        self._look_at = -math.inf
+        self._next_read_at = -math.inf
 
     def is_due(self) -> bool:
-        """Returns whether ``look`` has work: after an assignment, and while a record waits for another worker."""
-        with self._monitor as in_flight:
-            return in_flight.unchecked() is not None or (time.monotonic() >= self._look_at and in_flight.waits_for_others())
+        """Returns whether ``read_markers`` has work: after an assignment, and while a record waits for another worker."""
+        with self._in_flight_lock as in_flight:
+            return in_flight.unchecked_assignment() is not None or (
+                time.monotonic() >= self._next_read_at and in_flight.waits_for_other_workers()
+            )
 
-    def look(self) -> Steps[bool]:
-        """Alone. Returns whether it has let the messages of a new assignment run."""
+    def read_markers(self) -> Steps[bool]:
+        """Alone. Updates the claims and the suspects. Returns whether it has released the messages of a new assignment."""
         config = self._config
         began = time.monotonic()
-        with self._monitor as in_flight:
-            assignment = in_flight.unchecked()
+        with self._in_flight_lock as in_flight:
+            assignment = in_flight.unchecked_assignment()
         if assignment is None:
             runs = yield from config.store.inbox.markers(config.number, config.worker)
         else:
             runs = yield from config.open_runs()
-        claims = self._claims_among(runs)
+        claims = self._select_claims(runs)
         suspected = {run.id for run in runs} - {run.id for run in claims}
-        if assignment is not None or not suspected <= self._suspected:  # before their records go on
+        if assignment is not None or not suspected <= self._suspect_markers:  # before their records go on
             config.suspects.load(run for run in runs if run.id in suspected)
-            self._suspected = suspected
+            self._suspect_markers = suspected
         names = {name for run in claims for name in names_of(run) if name[1]}
-        with self._monitor as in_flight:
-            in_flight.claimed(names)
+        with self._in_flight_lock as in_flight:
+            in_flight.set_claims_of_others(names)
             if assignment is not None:
-                in_flight.checked(assignment)
+                in_flight.mark_checked(assignment)
         ended = time.monotonic()
-        self._look_at = ended + (_LOOK_S if assignment is not None else max(_LOOK_S, _LOOK_SHARE * (ended - began)))
+        self._next_read_at = ended + (
+            _READ_EVERY_S if assignment is not None else max(_READ_EVERY_S, _READ_SHARE * (ended - began))
+        )
         return assignment is not None
 
-    def _claims_among(self, runs: Sequence[OpenRun]) -> list[OpenRun]:
+    def _select_claims(self, runs: Sequence[OpenRun]) -> list[OpenRun]:
         """A claim ends by this process's clock, which no jump of the database's prolongs. It also ends by the marker's age,
         which does not begin again for each new reader. But first this process must have watched the worker's heartbeats:
         perhaps nobody has since it died, and a crash is not charged while it seems to live."""
@@ -81,9 +85,9 @@ class Claims:
             runs = [run for run in runs if run.alone or run.lapses]
             most_s = 0.0
         least_s = _WATCHED_LEASES * self._host.longest_lease_s
-        self._ends_at = {
-            run.id: self._ends_at.get(run.id, now + max(least_s, most_s - max(0.0, run.age_s)))
+        self._claim_ends_at = {
+            run.id: self._claim_ends_at.get(run.id, now + max(least_s, most_s - max(0.0, run.age_s)))
             for run in runs
             if run.is_working
         }
-        return [run for run in runs if now < self._ends_at.get(run.id, now)]
+        return [run for run in runs if now < self._claim_ends_at.get(run.id, now)]

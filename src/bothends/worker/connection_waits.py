@@ -1,4 +1,4 @@
-"""Notices that a consumer's handlers keep waiting for connections, and tells ``health``."""
+"""Notices that a consumer's handlers wait for connections for a long time, and tells ``health``."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ __all__ = ["ConnectionWaits"]
 LONG_S = 10.0
 """Seconds for which one handler or another must have waited."""
 _GAP_S = 2.0
-"""Seconds without a waiting handler that end such a time."""
-_AGAIN_S = 60.0
+"""Seconds without a waiting handler that end a period of waiting."""
+_REPORT_EVERY_S = 60.0
 _FIX = (
     "raise the setting `connections` as far as `bothends doctor` sees room, or give handlers that wait for other systems "
     "effects=True, with which they hold no connection meanwhile"
@@ -26,27 +26,27 @@ _log = logs.get("worker")
 
 
 class ConnectionWaits:
-    """Only the chores thread uses this."""
+    """Only the maintenance thread uses this."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
-        self._since_s = self._seen_s = self._told_s = -math.inf
+        self._waiting_since_s = self._last_wait_seen_s = self._reported_at_s = -math.inf
 
-    def report(self) -> Steps[None]:
+    def report_long_waits(self) -> Steps[None]:
         """Must be called about once a second. Sends a statement at most once a minute."""
         shared = self._shared
         now_s = time.monotonic()
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is None:
             return
-        if now_s - waited_s > self._seen_s + _GAP_S:
-            self._since_s = now_s - waited_s
-        self._seen_s = now_s
-        if now_s - self._since_s < LONG_S or now_s < self._told_s + _AGAIN_S:
+        if now_s - waited_s > self._last_wait_seen_s + _GAP_S:
+            self._waiting_since_s = now_s - waited_s
+        self._last_wait_seen_s = now_s
+        if now_s - self._waiting_since_s < LONG_S or now_s < self._reported_at_s + _REPORT_EVERY_S:
             return
         what = f"its handlers wait for a connection, since all {len(shared.host.lender)} of their process are in use"
         yield from warnings.note(
-            shared.config.store.admin, shared.group, Trouble("handlers_wait_for_connections", what, _FIX), 2 * _AGAIN_S
+            shared.config.store.admin, shared.group, Trouble("handlers_wait_for_connections", what, _FIX), 2 * _REPORT_EVERY_S
         )
-        if self._told_s < self._since_s:
+        if self._reported_at_s < self._waiting_since_s:
             _log.warning("handlers_wait_for_connections", consumer=shared.group, effect="messages are handled later", do=_FIX)
-        self._told_s = now_s
+        self._reported_at_s = now_s

@@ -15,7 +15,7 @@ __all__ = ["DatabaseClock", "PauseDetector"]
 
 class PauseDetector:
     """Detects long pauses of something that should happen regularly. ``beat`` is called regularly; any thread may call
-    ``broke``. Both must get the time of the same clock. A pause is long from ``long_s`` seconds on."""
+    ``has_paused_since``. Both must get the time of the same clock. A pause is long from ``long_s`` seconds on."""
 
     def __init__(self, long_s: float, now_s: float) -> None:
         self._long_s = long_s
@@ -27,7 +27,7 @@ class PauseDetector:
             self._paused_until_s = now_s
         self._last_s = now_s
 
-    def broke(self, since_s: float, now_s: float) -> bool:
+    def has_paused_since(self, since_s: float, now_s: float) -> bool:
         """Returns whether a long pause has ended after ``since_s``, or still lasts."""
         return now_s - self._last_s >= self._long_s or self._paused_until_s > since_s  # in this order: ``beat`` may run between
 
@@ -40,7 +40,7 @@ class DatabaseClock:
         self._process: PauseDetector | None = None
         """Written by the clock thread."""
         self._answers: PauseDetector | None = None
-        """Written by the pulse and chores threads."""
+        """Written by the heartbeat and maintenance threads."""
         self._offset_s: float | None = None
 
     def set(self, database_s: float) -> None:
@@ -56,8 +56,8 @@ class DatabaseClock:
         return datetime.fromtimestamp(self.now_s(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
     def start(self, stop: threading.Event) -> None:
-        """Starts the clock thread, which notes until ``stop`` is set that this process runs. The other threads may wait for
-        the network; this one pauses only while the whole process is frozen."""
+        """Starts the clock thread, which notes until ``stop`` is set that this process is not frozen. The other threads may
+        wait for the network; this one pauses only while the whole process is frozen."""
         process = self._process = PauseDetector(self._long_s, time.monotonic())
 
         def tick() -> None:
@@ -67,19 +67,23 @@ class DatabaseClock:
         self._answers = PauseDetector(self._long_s, time.monotonic())
         threading.Thread(target=tick, name="bothends-clock", daemon=True).start()
 
-    def answered(self) -> None:
-        """Notes that the database has answered the pulse or the chores, which ask regularly."""
+    def note_answer(self) -> None:
+        """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""
         if self._answers is not None:
             self._answers.beat(time.monotonic())
 
-    def watch(self) -> Callable[[], Silence]:
+    def watch_for_silence(self) -> Callable[[], Silence]:
         """Returns a function that tells which side has stood still for long since this call. Neither has, without ``start``."""
         since_s = time.monotonic()
 
         def silence() -> Silence:
             now_s = time.monotonic()
-            if self._process is not None and self._process.broke(since_s, now_s):
+            if self._process is not None and self._process.has_paused_since(since_s, now_s):
                 return Silence.COMPUTING if deadline.computed_since(since_s) else Silence.PROCESS
-            return Silence.DATABASE if self._answers is not None and self._answers.broke(since_s, now_s) else Silence.NONE
+            return (
+                Silence.DATABASE
+                if self._answers is not None and self._answers.has_paused_since(since_s, now_s)
+                else Silence.NONE
+            )
 
         return silence

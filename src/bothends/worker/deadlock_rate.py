@@ -1,4 +1,4 @@
-"""Notices that a consumer's runs keep losing deadlocks, and tells ``health``. Those cost no attempt."""
+"""Notices that a consumer's runs often lose deadlocks, and tells ``health``. Those cost no attempt."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 from bothends.telemetry import logs
 
-__all__ = ["MANY", "Deadlocks"]
+__all__ = ["MANY", "DeadlockRate"]
 
 MANY = 10
 _WITHIN_S = 60.0
@@ -22,28 +22,28 @@ _FIX_FOR_TASKS = "give that task the option 'atomic': False, with which it keeps
 _log = logs.get("worker")
 
 
-class Deadlocks:
-    """Handler threads call ``lost``, and the chores thread ``report``."""
+class DeadlockRate:
+    """Handler threads call ``note_deadlock``, and the maintenance thread ``report_if_frequent``."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._latest: deque[tuple[float, str | None]] = deque(maxlen=MANY)
-        self._told_s = -math.inf
+        self._recent_deadlocks: deque[tuple[float, str | None]] = deque(maxlen=MANY)
+        self._reported_at_s = -math.inf
 
-    def lost(self, task: str | None) -> None:
+    def note_deadlock(self, task: str | None) -> None:
         with self._lock:
-            self._latest.append((time.monotonic(), task))
+            self._recent_deadlocks.append((time.monotonic(), task))
 
-    def report(self, texts: SqlTexts, consumer: str) -> Steps[None]:
+    def report_if_frequent(self, texts: SqlTexts, consumer: str) -> Steps[None]:
         """Sends a statement at most once a minute."""
         now_s = time.monotonic()
         with self._lock:
-            tasks = Counter(task for at_s, task in self._latest if now_s - at_s < _WITHIN_S)
-        if tasks.total() < MANY or now_s < self._told_s + _WITHIN_S:
+            tasks = Counter(task for at_s, task in self._recent_deadlocks if now_s - at_s < _WITHIN_S)
+        if tasks.total() < MANY or now_s < self._reported_at_s + _WITHIN_S:
             return
         [(task, _)] = tasks.most_common(1)
         what = f"its runs have lost {MANY} or more deadlocks in a minute, each of which holds them up for deadlock_timeout"
         what, fix = (what, _FIX) if task is None else (f"{what}; most often the task {task}", _FIX_FOR_TASKS)
         yield from warnings.note(texts, consumer, Trouble("deadlocks", what, fix), 2 * _WITHIN_S)
         _log.warning("deadlocks", consumer=consumer, task=task, effect="messages are handled later", do=fix)
-        self._told_s = now_s
+        self._reported_at_s = now_s

@@ -23,13 +23,14 @@ RETRIES_S = 1.0
 
 
 class Dispatcher:
-    """Has one queue for all threads. A record keeps its place in it until it is done, and no other thread gets records of its
-    key while it runs. So a key runs in order, and goes to another thread as a whole as soon as none of it runs.
+    """Has one queue for all threads. A record stays at its position in it until it is done, and its key is *locked* while it
+    runs: no other thread gets records of that key. So a key runs in order, and goes to another thread as a whole as soon as
+    none of it runs.
 
     A message is *claimed* while a run that began under an earlier assignment may still commit it, in this worker or another.
-    Its record is *held back*: it keeps its key as if it ran, but no thread has it.
+    Its record is *held back*: it locks its key as if it ran, but no thread has it.
 
-    A search for records that are ready *sets aside* those whose key it finds held, until that key is free. So it takes no
+    A search for records that are ready *sets aside* those whose key it finds locked, until that key is free. So it takes no
     longer with a thousand keys that run than with four.
 
     ``now_s`` must always be the time of the same monotonic clock."""
@@ -37,21 +38,21 @@ class Dispatcher:
     def __init__(self) -> None:
         self.leases: deque[Lease] = deque()
         """The keys whose retry is due. They go before the records, unless those have waited too long for a turn."""
-        self._passed_over_s: float | None = None
+        self._retries_first_since_s: float | None = None
         """Since when retries have gone before records that could have run."""
         self._queue: OrderedDict[Item, int] = OrderedDict()
         """Each record with its rank. Ranks rise along the queue."""
         self._ranks = count()
-        self._line: list[Item] = []
+        self._candidates: list[Item] = []
         """The records that are not set aside, by rank."""
-        self._aside: defaultdict[DispatchKey | Item, list[Item]] = defaultdict(list)
-        """The others, by their key. A record without a key is its own."""
+        self._set_aside: defaultdict[DispatchKey | Item, list[Item]] = defaultdict(list)
+        """The records that are set aside, by their key. A record without a key is its own."""
         self._running: set[Item] = set()
-        self._held: set[DispatchKey | Item] = set()
+        self._locked_keys: set[DispatchKey | Item] = set()
         self._claimed_elsewhere: Set[Name] = frozenset()
         self._claimed_here: set[Name] = set()
         self._held_back: dict[Item, Name] = {}
-        self._turn: tuple[Partition, float] | None = None
+        self._favoured_partition: tuple[Partition, float] | None = None
         """The partition whose records run first, and since when."""
 
     def __iter__(self) -> Iterator[Item]:
@@ -70,45 +71,45 @@ class Dispatcher:
 
     def is_free(self, lease: Lease) -> bool:
         """Returns whether nothing of the lease's key runs or is held back."""
-        return _key_of(lease) not in self._held
+        return _key_of(lease) not in self._locked_keys
 
     def add(self, items: Sequence[Item]) -> None:
         if not self.waiting:
-            self._turn = None
+            self._favoured_partition = None
         self._queue.update(zip(items, self._ranks, strict=False))
-        self._line += items
+        self._candidates += items
 
     def drop(self, gone: Callable[[Item], bool]) -> None:
         """Drops these records, except those that a thread has."""
-        self._aside.clear()
+        self._set_aside.clear()
         for item in [item for item in self._queue if gone(item) and item not in self._running]:
             del self._queue[item]
             if item in self._held_back:
-                self._let_go(item)
-        self._line = list(self._queue)
+                self._release_held_record(item)
+        self._candidates = list(self._queue)
 
     def next_lease(self, now_s: float) -> Lease | None:
-        """Takes the first lease of whose key nothing runs, unless it is the records' turn. Call ``hold`` for it."""
-        lease = next((lease for lease in self.leases if _key_of(lease) not in self._held), None)
+        """Takes the first lease of whose key nothing runs, unless it is the records' turn. Call ``lock_keys`` for it."""
+        lease = next((lease for lease in self.leases if _key_of(lease) not in self._locked_keys), None)
         if lease is None:
             return None
-        if not self._ready(1):
-            self._passed_over_s = None
-        elif self._passed_over_s is None:
-            self._passed_over_s = now_s
-        elif now_s - self._passed_over_s > RETRIES_S:
+        if not self._find_ready_records(1):
+            self._retries_first_since_s = None
+        elif self._retries_first_since_s is None:
+            self._retries_first_since_s = now_s
+        elif now_s - self._retries_first_since_s > RETRIES_S:
             return None
         self.leases.remove(lease)
         return lease
 
-    def next_records(self, most: int, now_s: float, free: int, soon_done: Callable[[int], bool]) -> list[Item]:
-        """Returns at most ``most`` records for one of ``free`` threads. Call ``hold`` for them.
+    def next_records(self, most: int, now_s: float, free: int, is_soon_done: Callable[[int], bool]) -> list[Item]:
+        """Returns at most ``most`` records for one of ``free`` threads. Call ``lock_keys`` for them.
 
-        The thread gets its share of the keys, and leaves the others to the other threads, unless all is ``soon_done``."""
-        self._passed_over_s = None
-        self._take_turns(now_s)
-        found = self._ready(most * min(free, _SHARES_MAX))
-        if free > 1 and not soon_done(len(found)):
+        The thread gets its share of the keys, and leaves the others to the other threads, unless all is ``is_soon_done``."""
+        self._retries_first_since_s = None
+        self._rotate_partitions(now_s)
+        found = self._find_ready_records(most * min(free, _SHARES_MAX))
+        if free > 1 and not is_soon_done(len(found)):
             keys = list(dict.fromkeys(item.key or item for item in found))
             share = set(keys[: -(-len(keys) // free)])
             found = [item for item in found if (item.key or item) in share]
@@ -116,25 +117,25 @@ class Dispatcher:
 
     def has_ready(self) -> bool:
         """Returns whether a record or a lease waits of whose key nothing runs."""
-        return any(_key_of(lease) not in self._held for lease in self.leases) or bool(self._ready(1))
+        return any(_key_of(lease) not in self._locked_keys for lease in self.leases) or bool(self._find_ready_records(1))
 
-    def ready_keys(self, most: int) -> int:
+    def count_ready_keys(self, most: int) -> int:
         """Returns how many threads could begin with the records that wait, up to ``most``."""
-        return min(most, len({item.key or item for item in self._ready(len(self._line))})) if most else 0
+        return min(most, len({item.key or item for item in self._find_ready_records(len(self._candidates))})) if most else 0
 
-    def likely_next(self, most: int) -> list[Item]:
+    def peek_next_records(self, most: int) -> list[Item]:
         """Returns the first records that no thread has."""
         return list(islice((item for item in self._queue if item not in self._running), most))
 
-    def hold(self, work: Work) -> None:
-        """Keeps the keys of this work from other threads."""
+    def lock_keys(self, work: Work) -> None:
+        """Locks the keys of this work, so that no other thread gets their records."""
         self._running.update(work.items)
-        self._held.update(_keys_of(work))
+        self._locked_keys.update(_keys_of(work))
 
-    def release(self, work: Work, done: Sequence[Item] = ()) -> None:
-        """Ends ``hold``. The records that are not ``done`` wait in their old places."""
+    def unlock_keys(self, work: Work, done: Sequence[Item] = ()) -> None:
+        """Unlocks the keys of this work. The records that are not ``done`` wait at their old positions."""
         self._running.difference_update(work.items)
-        self._free(_keys_of(work), done)
+        self._free_keys(_keys_of(work), done)
         for item in done:
             del self._queue[item]
 
@@ -144,93 +145,95 @@ class Dispatcher:
     def has_claims(self) -> bool:
         return bool(self._claimed_elsewhere or self._claimed_here)
 
-    def waits_for_others(self) -> bool:
+    def waits_for_other_workers(self) -> bool:
         """Returns whether a record is held back for a run of another worker."""
         return any(name in self._claimed_elsewhere for name in self._held_back.values())
 
     def claim_elsewhere(self, names: Set[Name]) -> None:
         """Replaces the claims of other workers."""
         self._claimed_elsewhere = names
-        self._let_unclaimed_go()
+        self._release_unclaimed_records()
 
     def claim_here(self, names: Iterable[Name]) -> None:
         self._claimed_here.update(names)
 
     def unclaim_here(self, names: Iterable[Name]) -> None:
         self._claimed_here.difference_update(names)
-        self._let_unclaimed_go()
+        self._release_unclaimed_records()
 
     def hold_back(self, items: Sequence[Item], names: Sequence[Name]) -> list[int]:
         """Holds back the claimed ones of these records, which no thread may have. Returns the indexes of those that may run.
         A claimed record behind one of those waits as usual, until it is the first of its key."""
-        kept: list[int] = []
+        runnable: list[int] = []
         may_run: dict[DispatchKey | Item, bool] = {}
         for index, (item, name) in enumerate(zip(items, names, strict=True)):
             key = item.key or item
             if self._is_claimed(name):
                 if key not in may_run:
                     self._held_back[item] = name
-                    self._held.add(key)
+                    self._locked_keys.add(key)
                 may_run[key] = False
             elif may_run.setdefault(key, True):
-                kept.append(index)
-        return kept
+                runnable.append(index)
+        return runnable
 
     def _is_claimed(self, name: Name) -> bool:
         return name in self._claimed_elsewhere or name in self._claimed_here
 
-    def _let_unclaimed_go(self) -> None:
+    def _release_unclaimed_records(self) -> None:
         for item in [item for item, name in self._held_back.items() if not self._is_claimed(name)]:
-            self._let_go(item)
+            self._release_held_record(item)
 
-    def _let_go(self, item: Item) -> None:
+    def _release_held_record(self, item: Item) -> None:
         del self._held_back[item]
-        self._free([item.key or item])
+        self._free_keys([item.key or item])
 
     # Order
 
-    def _ready(self, most: int) -> list[Item]:
-        """Returns the first records whose key is not held."""
-        line = self._line
-        held = self._held
+    def _find_ready_records(self, most: int) -> list[Item]:
+        """Returns the first records whose key is not locked."""
+        candidates = self._candidates
+        locked = self._locked_keys
         found: list[Item] = []
         seen = 0
-        while some := line[seen : seen + most - len(found)]:
+        while some := candidates[seen : seen + most - len(found)]:
             seen += len(some)
-            if not held:
+            if not locked:
                 return some
             for item in some:
                 key = item.key or item
-                (self._aside[key] if key in held else found).append(item)
-        line[:seen] = found
+                (self._set_aside[key] if key in locked else found).append(item)
+        candidates[:seen] = found
         return found
 
-    def _free(self, keys: Sequence[DispatchKey | Item], done: Sequence[Item] = ()) -> None:
-        """Ends the hold of these keys. Their records get their places in the line again, except those that are ``done``."""
-        self._held.difference_update(keys)
-        back = [item for key in keys for item in self._aside.pop(key, ())] if self._aside else []
+    def _free_keys(self, keys: Sequence[DispatchKey | Item], done: Sequence[Item] = ()) -> None:
+        """Unlocks these keys. Their records become candidates again, at their old positions, except those that are ``done``."""
+        self._locked_keys.difference_update(keys)
+        back = [item for key in keys for item in self._set_aside.pop(key, ())] if self._set_aside else []
         if back or done:
             rank = self._queue.__getitem__
-            end = bisect(self._line, max(map(rank, chain(back, done))), key=rank)
+            end = bisect(self._candidates, max(map(rank, chain(back, done))), key=rank)
             gone = set(done)
-            self._line[:end] = sorted([item for item in chain(self._line[:end], back) if item not in gone], key=rank)
+            self._candidates[:end] = sorted(
+                [item for item in chain(self._candidates[:end], back) if item not in gone], key=rank
+            )
 
-    def _take_turns(self, now_s: float) -> None:
+    def _rotate_partitions(self, now_s: float) -> None:
         """A poll may bring hundreds of records of one partition. So a partition that has had its time goes behind the others.
         The order within a partition never changes."""
-        if not (ready := self._ready(1)):
+        if not (ready := self._find_ready_records(1)):
             return
         head = ready[0]
-        if self._turn is None or self._turn[0] != head.partition:
-            self._turn = head.partition, now_s
-        elif now_s - self._turn[1] > _TURN_S:
+        if self._favoured_partition is None or self._favoured_partition[0] != head.partition:
+            self._favoured_partition = head.partition, now_s
+        elif now_s - self._favoured_partition[1] > _TURN_S:
             by_partition: defaultdict[Partition, list[Item]] = defaultdict(list)
             for item in self._queue:
                 by_partition[item.partition].append(item)
             first = by_partition.pop(head.partition)
             self._queue = OrderedDict(zip(chain(*by_partition.values(), first), self._ranks, strict=False))
-            self._line.sort(key=self._queue.__getitem__)
-            self._turn = self._ready(1)[0].partition, now_s
+            self._candidates.sort(key=self._queue.__getitem__)
+            self._favoured_partition = self._find_ready_records(1)[0].partition, now_s
 
 
 def _key_of(lease: Lease) -> DispatchKey:

@@ -26,7 +26,7 @@ class FetchedRecords:
         self._partition_max = partition_max
         self._records: dict[Partition, int] = {}
         self._bytes: dict[Partition, int] = {}
-        self._record_bytes = float(_RECORD_BYTES)
+        self._mean_record_bytes = float(_RECORD_BYTES)
 
     def __len__(self) -> int:
         return sum(self._records.values())
@@ -35,9 +35,9 @@ class FetchedRecords:
         self._records[partition] = self._records.get(partition, 0) + len(sizes)
         self._bytes[partition] = self._bytes.get(partition, 0) + sum(sizes)
         for size in sizes:
-            self._record_bytes += _WEIGHT * (size - self._record_bytes)
+            self._mean_record_bytes += _WEIGHT * (size - self._mean_record_bytes)
 
-    def done(self, partition: Partition, *sizes: int) -> None:
+    def remove(self, partition: Partition, *sizes: int) -> None:
         left = self._records.get(partition, 0) - len(sizes)
         if left > 0:
             self._records[partition] = left
@@ -51,12 +51,12 @@ class FetchedRecords:
             self._records.pop(partition, None)
             self._bytes.pop(partition, None)
 
-    def poll_max(self) -> int:
+    def max_records_to_poll(self) -> int:
         """Returns how many records may be fetched now."""
         room = BYTES_MAX - sum(self._bytes.values())
-        return max(1, min(_POLL_MAX, int(room / max(1.0, self._record_bytes))))
+        return max(1, min(_POLL_MAX, int(room / max(1.0, self._mean_record_bytes))))
 
-    def fill(self, partition: Partition, partitions: int) -> float:
+    def fill_ratio(self, partition: Partition, partitions: int) -> float:
         """Returns how full one of ``partitions`` partitions is. It must pause at 1, and may go on at 0.5."""
         if partition not in self._records:
             return 0.0

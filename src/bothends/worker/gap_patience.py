@@ -1,4 +1,4 @@
-"""Keeps ``gap_patience`` from running out while a missing version cannot reach its handler."""
+"""Extends ``gap_patience``, so that it does not end while a missing version cannot reach its handler."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from bothends.stores.steps import Steps
 from bothends.telemetry import outages
 from bothends.worker.shared_state import SharedState
 
-__all__ = ["Patience"]
+__all__ = ["GapPatience"]
 
 _AHEAD = 0.1
 """Share of the patience that is added in advance, so that few writes are needed, and no wait ends between two of them."""
@@ -17,26 +17,26 @@ _AWAY_S = 5.0
 """Seconds between two calls from which the database counts as having been away, or the process as frozen."""
 
 
-class Patience:
+class GapPatience:
     """Gives waiting messages the time back in which this worker had a backlog, or could not use a server. Only the
-    chores thread may use this."""
+    maintenance thread may use this."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
-        self._looked_at = time.monotonic()
+        self._checked_at = time.monotonic()
         self._owed_s = 0.0
         """Below zero while time was added in advance."""
 
-    def extend(self) -> Steps[None]:
+    def extend_waits(self) -> Steps[None]:
         """Must be called before keys are leased."""
         shared = self._shared
         config = self._shared.config
         now = time.monotonic()
-        passed_s, self._looked_at = now - self._looked_at, now
+        passed_s, self._checked_at = now - self._checked_at, now
         if not config.consumer.sequenced:
             return
-        with shared.monitor as in_flight:
-            behind = in_flight.stays_behind()
+        with shared.in_flight_lock as in_flight:
+            behind = in_flight.has_lasting_backlog()
         if behind or passed_s > _AWAY_S or outages.lasting({shared.group, config.group}, 0.0) is not None:
             self._owed_s += passed_s
         if self._owed_s > 0:

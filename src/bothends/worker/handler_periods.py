@@ -1,4 +1,5 @@
-"""Decides, at a worker's start, from where the consumer answers for each of its handlers (``stores/answered.py``)."""
+"""Records the *period* of each handler at a worker's start: the part of a topic for whose events the consumer is answerable,
+since it had that handler. A period is stored as a ``Stretch`` (``stores/answered.py``)."""
 
 from __future__ import annotations
 
@@ -18,9 +19,9 @@ from bothends.stores.consumers import Recorded, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Run, Steps
 from bothends.telemetry import logs
-from bothends.worker.inherited_handlers import Handovers
+from bothends.worker.inherited_handlers import InheritedHandlers
 
-__all__ = ["Beginnings", "former_types"]
+__all__ = ["HandlerPeriods", "former_types"]
 
 _TAIL, _PARTITIONS_MAX = 200, 256
 """Records before its position that are read of each partition, and the partitions of a topic for which that is done."""
@@ -35,7 +36,7 @@ class _Tail(NamedTuple):
     """Source and id of those among them that had no handler. They were published too close to ``until`` for a time to tell."""
 
 
-class Beginnings:
+class HandlerPeriods:
     """``own`` is the consumer's row before this start, and ``there`` are all rows."""
 
     def __init__(
@@ -43,90 +44,99 @@ class Beginnings:
     ) -> None:
         self._admin = admin
         self._consumer = consumer
-        self._own = own
+        self._own_row = own
         self._functions = {type_: name_of(handler.function) for type_, handler in consumer.handlers.items()}
         others = [one for one in there if one is not own and one.service == consumer.service.name]
-        self._handovers = Handovers(admin, consumer.service, prefix, others, self._functions)
-        self._provable = cannot_verify(consumer) is None
+        self._inherited_handlers = InheritedHandlers(admin, consumer.service, prefix, others, self._functions)
+        self._is_verifiable = cannot_verify(consumer) is None
         self._on_queues = False
         self._tails: dict[str, _Tail] = {}
-        self._oldest: dict[str, float | None] = {}
+        self._retention_starts: dict[str, float | None] = {}
 
-    def ask_broker(self, broker: Broker, group: str, run: Run) -> None:
+    def read_broker_positions(self, broker: Broker, group: str, run: Run) -> None:
         """Finds the consumer's position wherever it has a new topic or handler. Must be called outside a transaction."""
         self._on_queues = not broker.features.positions
-        if self._on_queues or not self._provable or not self._consumer.topics:
+        if self._on_queues or not self._is_verifiable or not self._consumer.topics:
             return
-        number = 0 if self._own is None else self._own.id
+        number = 0 if self._own_row is None else self._own_row.id
         was = run(answered.answered(self._admin, number))
-        had = run(_types_had(self._admin, number))
+        had = run(_read_handled_types(self._admin, number))
         try:
             for topic in self._consumer.topics:
-                if topic not in was.topics and not self._has_read(topic):
-                    self._oldest[topic] = _oldest(broker, topic)
+                if topic not in was.topics and not self._has_read_topic(topic):
+                    self._retention_starts[topic] = _read_retention_start(broker, topic)
                     continue
-                new = {type_ for type_ in self._types_of(topic) if not self._goes_on(was, topic, type_, had)}
-                if new and (tail := _tail(broker, group, topic, new)) is not None:
+                new = {
+                    type_
+                    for type_ in self._list_handled_types(topic)
+                    if not self._had_handler_until_now(was, topic, type_, had)
+                }
+                if new and (tail := _read_tail(broker, group, topic, new)) is not None:
                     self._tails[topic] = tail
         except (ConfigError, PositionLost, PublishError) as error:  # the worker reports it when it subscribes
             _log.debug("position_not_read", consumer=group, error=error, effect="new handlers answer from a time instead")
 
-    def note(self, number: int) -> Steps[None]:
+    def record_periods(self, number: int) -> Steps[None]:
         """Inside, under the lock of the registration, and before the handlers of this start are recorded."""
         admin = self._admin
         was = yield from answered.answered(admin, number)
-        had = yield from _types_had(admin, number)
+        had = yield from _read_handled_types(admin, number)
         for topic in sorted({*was.topics, *self._consumer.topics}):
             functions = self._functions if topic in self._consumer.topics else {}
-            reading = Reading({}, oldest=self._oldest.get(topic))
+            reading = Reading({}, oldest=self._retention_starts.get(topic))
             if topic in was.topics:
                 reading = was.without(topic, was.topics[topic].stretches.keys() - functions.keys())
             stretches = dict(reading.stretches)
             for type_ in functions:
-                stretches[type_] = yield from self._stretch(was, topic, type_, had)
-            reading = reading._replace(stretches=stretches, provable=self._provable)
+                stretches[type_] = yield from self._compute_period(was, topic, type_, had)
+            reading = reading._replace(stretches=stretches, provable=self._is_verifiable)
             if reading != was.topics.get(topic):
                 yield from answered.note_reading(admin, number, topic, reading)
             if topic in self._tails:
                 yield from answered.note_dropped(admin, number, self._tails[topic].names)
             waited_for_position = topic in was.topics and not self._on_queues
-            if not waited_for_position and not all(self._goes_on(was, topic, type_, had) for type_ in functions):
+            if not waited_for_position and not all(self._had_handler_until_now(was, topic, type_, had) for type_ in functions):
                 yield from received_manifests.verify_from_now(admin, number, topic)
 
-    def _has_read(self, topic: str) -> bool:
-        return self._own is not None and topic in self._own.topics
+    def _has_read_topic(self, topic: str) -> bool:
+        return self._own_row is not None and topic in self._own_row.topics
 
-    def _types_of(self, topic: str) -> list[str]:
+    def _list_handled_types(self, topic: str) -> list[str]:
         consumer = self._consumer
         return [one for one, by in consumer.handlers.items() if consumer.declared_topics is not None or by.event.topic == topic]
 
-    def _goes_on(self, was: Answered, topic: str, type_: str, had: Container[str]) -> bool:
+    def _had_handler_until_now(self, was: Answered, topic: str, type_: str, had: Container[str]) -> bool:
         """Returns whether the consumer has had a handler for the type up to this start."""
-        if topic not in was.topics:  # releases up to 0.2.0 kept no such record
-            return self._has_read(topic) and type_ in had
+        if topic not in was.topics:  # releases up to 0.2.0 stored no such record
+            return self._has_read_topic(topic) and type_ in had
         return (stretch := was.stretch(topic, type_)) is not None and stretch.ended is None
 
-    def _stretch(self, was: Answered, topic: str, type_: str, had: Container[str]) -> Steps[Stretch]:
+    def _compute_period(self, was: Answered, topic: str, type_: str, had: Container[str]) -> Steps[Stretch]:
         function = self._functions[type_]
         now_s = was.now_s
         ignored = was.ignored.get(type_, NEVER)
         stretch = was.stretch(topic, type_)
-        goes_on = self._goes_on(was, topic, type_, had)
+        goes_on = self._had_handler_until_now(was, topic, type_, had)
         if goes_on and stretch is None:
             after = max(ignored, was.start(topic).at if self._on_queues else NEVER)
             return Stretch(
-                function, now_s, after=after, taken_over=(yield from self._handovers.until(type_, now_s, is_new=False))
+                function,
+                now_s,
+                after=after,
+                taken_over=(yield from self._inherited_handlers.handled_elsewhere_until(type_, now_s, is_new=False)),
             )
         if stretch is None or not goes_on:
-            stretch = self._new_stretch(topic, now_s, ignored, stretch)
+            stretch = self._begin_period(topic, now_s, ignored, stretch)
         if stretch.function != function:
-            taken_over = max(stretch.taken_over, (yield from self._handovers.until(type_, now_s, is_new=True)))
+            taken_over = max(
+                stretch.taken_over, (yield from self._inherited_handlers.handled_elsewhere_until(type_, now_s, is_new=True))
+            )
             stretch = stretch._replace(function=function, taken_over=taken_over)
-        has_turned_inbox_on = self._provable and topic in was.topics and not was.topics[topic].provable
+        has_turned_inbox_on = self._is_verifiable and topic in was.topics and not was.topics[topic].provable
         return stretch._replace(after=now_s) if has_turned_inbox_on else stretch
 
-    def _new_stretch(self, topic: str, now_s: float, ignored: float, former: Stretch | None) -> Stretch:
-        """Returns one without a function. It does not reach back into the time before a ``former`` one began."""
+    def _begin_period(self, topic: str, now_s: float, ignored: float, former: Stretch | None) -> Stretch:
+        """Returns a period without a function. It does not reach back into the time before a ``former`` one began."""
         stretch = (former or Stretch("", now_s))._replace(function="", noted=now_s, ended=None)
         if self._on_queues:
             return stretch._replace(after=now_s)
@@ -135,7 +145,7 @@ class Beginnings:
         return stretch._replace(after=max(stretch.after, ignored))
 
 
-def _types_had(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
+def _read_handled_types(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
     """Returns the types for which the consumer's workers have reported handlers."""
     return {*(yield from functions_of(admin, consumer)), *(yield from seen(admin, "received", consumer))}
 
@@ -149,7 +159,7 @@ def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[di
     return found
 
 
-def _tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Tail | None:
+def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Tail | None:
     """Returns None if the broker has none of the records that the group has read."""
     until = NEVER
     names = list[tuple[str, str]]()
@@ -158,11 +168,11 @@ def _tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Ta
         if lag.low < lag.position <= lag.high:
             for page in pages(broker, topic, lag.partition, lag.back(lag.position, _TAIL), lag.position):
                 until = max([until, *(record.timestamp_ms / 1000 for record in page)])
-                names += filter(None, (_name(record, types) for record in page))
+                names += filter(None, (_decode_source_and_id(record, types) for record in page))
     return _Tail(until, names) if until > 0 else None
 
 
-def _oldest(broker: Broker, topic: str) -> float | None:
+def _read_retention_start(broker: Broker, topic: str) -> float | None:
     """Returns the time after which the log has removed no record, or None if a partition has none left to tell it."""
     lows = broker.starts([topic], StartAt()) if broker.topic_ids([topic]) else {}
     trimmed = [(number, low) for (_, number), low in lows.items() if low]
@@ -172,7 +182,7 @@ def _oldest(broker: Broker, topic: str) -> float | None:
     return max((found[0].timestamp_ms / 1000 for found in firsts), default=NEVER)
 
 
-def _name(record: Record, types: Collection[str]) -> tuple[str, str] | None:
+def _decode_source_and_id(record: Record, types: Collection[str]) -> tuple[str, str] | None:
     try:
         message = from_record(record)
     except Undecodable:

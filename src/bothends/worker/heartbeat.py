@@ -1,4 +1,4 @@
-"""Keeps the sessions and leases of a process's workers alive, on a thread that does little else: it notes long calls.
+"""The heartbeat: renews the sessions and leases of a process's workers. Its thread does little else: it notes long calls.
 
 None of its statements waits for a locked row. While one waits all the same, for a locked table or on a connection that has
 fallen silent, the same thread renews the sessions and leases on another connection.
@@ -26,14 +26,15 @@ from bothends.worker.host_state import HostState
 from bothends.worker.long_calls import LongCalls
 from bothends.worker.shared_state import SharedState
 
-__all__ = ["Pulse"]
+__all__ = ["Heartbeat"]
 
 _TICK_S, _OUTAGE_S = 1.0, 0.5
 _log = logs.get("worker")
 
 
-class Pulse:
-    """Beats for ``workers`` until ``ended`` is set. Fields are the pulse thread's own, unless they say otherwise."""
+class Heartbeat:
+    """The heartbeat thread. It renews sessions and leases for ``workers`` until ``ended`` is set. Fields are the heartbeat
+    thread's own, unless they say otherwise."""
 
     def __init__(self, host: HostState, workers: Callable[[], Sequence[SharedState]], ended: threading.Event) -> None:
         self._host = host
@@ -41,57 +42,64 @@ class Pulse:
         self._workers = workers
         self._ended = ended
         self._every_s = host.shortest_lease_s / 4
-        self._watch = SessionWatch(host.shortest_lease_s)
+        self._session_watch = SessionWatch(host.shortest_lease_s)
         self._long_calls = LongCalls(host.store)
         self._beat_at_s = self._tick_at_s = -math.inf
         self.error: Exception | None = None
-        """Why the last beat has failed. The chores thread reads and reports it."""
-        self._connection = host.connections.borrower(Rank.PULSE, partial(self._may_wait, ANSWER_S), self._meanwhile)
-        self._spare = host.connections.borrower(Rank.PULSE, partial(self._may_wait, 2 * self._every_s), self._tick)
+        """Why the last heartbeat has failed. The maintenance thread reads and reports it."""
+        self._connection = host.connections.borrower(
+            Rank.HEARTBEAT, partial(self._may_wait_for_database, ANSWER_S), self._renew_while_blocked
+        )
+        self._spare_connection = host.connections.borrower(
+            Rank.HEARTBEAT, partial(self._may_wait_for_database, 2 * self._every_s), self._tick_pools
+        )
         self.thread = threading.Thread(target=self._run, name="bothends-pulse", daemon=True)
 
     def _run(self) -> None:
-        with closing(self._connection), closing(self._spare):
+        with closing(self._connection), closing(self._spare_connection):
             while not self._ended.is_set():
                 try:
-                    self._tick()
-                    self._long_calls.store(self._workers(), self._connection)  # first: on SQLite a renewal may have to wait
+                    self._tick_pools()
+                    # First: on SQLite a renewal may have to wait.
+                    self._long_calls.store_changes(self._workers(), self._connection)
                     if time.monotonic() >= self._beat_at_s:
-                        self._beat(self._connection)
-                        for steps in self._renewals():
+                        self._renew_sessions(self._connection)
+                        for steps in self._build_lease_renewals():
                             run(steps, self._connection)
                         self.error = None
                 except Exception as error:
                     self._connection.rollback()
-                    self.error, self._beat_at_s = error, time.monotonic() + min(_OUTAGE_S, self._every_s / 2)
+                    self.error = error
+                    self._beat_at_s = time.monotonic() + min(_OUTAGE_S, self._every_s / 2)
                 self._ended.wait(max(0.0, min(self._beat_at_s, self._tick_at_s) - time.monotonic()))
             if not self._store.dialect.has_server:  # its note is a file, which does not go with the start marker
-                self._long_calls.store((), self._connection)
+                self._long_calls.store_changes((), self._connection)
 
-    def _tick(self) -> None:
+    def _tick_pools(self) -> None:
         if (now_s := time.monotonic()) >= self._tick_at_s:
             self._tick_at_s = now_s + _TICK_S
             for pool in self._host.pools:
                 pool.tick()
 
-    def _beat(self, connection: Connection) -> None:
+    def _renew_sessions(self, connection: Connection) -> None:
         """Renews the sessions, and ends those of frozen workers."""
-        self._beat_at_s, host = time.monotonic() + self._every_s, self._host
+        self._beat_at_s = time.monotonic() + self._every_s
+        host = self._host
         sessions = [*host.connections.sessions(), *(one for pool in host.pools for one in pool.sessions())]
         for worker in self._workers():
-            with worker.monitor as in_flight:
+            with worker.in_flight_lock as in_flight:
                 sessions += in_flight.duties().sessions
 
         def execute(statement: Sql) -> Result:
             result = connection.execute(statement)
-            host.clock.answered()
+            host.clock.note_answer()
             return result
 
         drive(self._store.sessions.renew(sessions, host.longest_lease_s), execute)
-        if drive(self._store.sessions.end_frozen(self._watch, time.monotonic), execute):
+        if drive(self._store.sessions.end_frozen(self._session_watch, time.monotonic), execute):
             _log.warning("frozen_worker_ended", effect="its transaction was rolled back")
 
-    def _renewals(self) -> list[Steps[None]]:
+    def _build_lease_renewals(self) -> list[Steps[None]]:
         """Returns the steps that renew the leases.
 
         Services may differ in ``lease_s``, and others believe no lease that is longer than the service's."""
@@ -99,7 +107,7 @@ class Pulse:
         calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
         for worker in self._workers():
             config = worker.config
-            with worker.monitor as in_flight:
+            with worker.in_flight_lock as in_flight:
                 duties = in_flight.duties()
             if duties.leases:
                 keys[config.lease_s][config.number] += duties.leases
@@ -111,31 +119,31 @@ class Pulse:
             *(hosts.renew_keys(leases, lease_s=lease_s) for lease_s, leases in keys.items()),
         ]
 
-    def _renew_on_spare(self) -> None:
-        """Gives way to a lock: the first connection may be waiting for the same one, and the next beat must not. Each
+    def _renew_leases_on_spare_connection(self) -> None:
+        """Gives way to a lock: the first connection may be waiting for the same one, and the next heartbeat must not. Each
         renewal has its own transaction, so that a locked table costs only the leases in it."""
-        for steps in self._renewals() if self._store.dialect.has_server else ():
+        for steps in self._build_lease_renewals() if self._store.dialect.has_server else ():
             try:
-                self._spare.begin()
-                run(self._store.admin.give_way(self._every_s / 4, self._every_s), self._spare)
-                run(steps, self._spare)
-                self._spare.commit()
+                self._spare_connection.begin()
+                run(self._store.admin.give_way(self._every_s / 4, self._every_s), self._spare_connection)
+                run(steps, self._spare_connection)
+                self._spare_connection.commit()
             except Exception as error:
                 if fault_of(error) is not StoreFault.CONTENTION:
                     raise
                 _log.debug("heartbeat_missed", error=error)
-                self._spare.rollback()
+                self._spare_connection.rollback()
 
-    def _may_wait(self, most_s: float, waited_s: float) -> bool:
+    def _may_wait_for_database(self, most_s: float, waited_s: float) -> bool:
         return waited_s < most_s and not self._ended.is_set()
 
-    def _meanwhile(self) -> None:
-        self._tick()
+    def _renew_while_blocked(self) -> None:
+        self._tick_pools()
         if time.monotonic() >= self._beat_at_s + self._every_s / 2:
             try:
-                self._beat(self._spare)
-                self._renew_on_spare()
+                self._renew_sessions(self._spare_connection)
+                self._renew_leases_on_spare_connection()
             except Exception as error:  # if it is an outage, the waiting statement reports it
                 _log.debug("heartbeat_missed", error=error)
-                self._spare.rollback()
+                self._spare_connection.rollback()
                 self._beat_at_s = time.monotonic() + self._every_s

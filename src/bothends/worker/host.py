@@ -1,5 +1,5 @@
-"""Runs the pulse (``heartbeat.py``) and the chores (``maintenance_thread.py``) for the workers of one process that use the
-same store."""
+"""The *host*: what the workers of one process share if they use the same store. It starts and ends their heartbeat thread
+(``heartbeat.py``) and their maintenance thread (``maintenance_thread.py``)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import time
 from bothends.stores import Store
 from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance
-from bothends.worker.maintenance_thread import Chores
+from bothends.worker.maintenance_thread import MaintenanceThread
 
 __all__ = ["Host"]
 
@@ -23,24 +23,24 @@ class Host(HostState):
     def __init__(self, store: Store) -> None:
         super().__init__(store)
         self._lock = threading.Lock()
-        self._chores: Chores | None = None
+        self._maintenance_thread: MaintenanceThread | None = None
 
-    def admit(self, member: Maintenance) -> None:
+    def add_worker(self, member: Maintenance) -> None:
         with self._lock:
-            if self._chores is None or not self._chores.add(member):
-                self._chores = Chores(self, member)
-                self._chores.start()
+            if self._maintenance_thread is None or not self._maintenance_thread.add_member(member):
+                self._maintenance_thread = MaintenanceThread(self, member)
+                self._maintenance_thread.start()
         self.woken.set()
 
-    def dismiss(self, member: Maintenance, timeout_s: float | None = None) -> bool:
+    def remove_worker(self, member: Maintenance, timeout_s: float | None = None) -> bool:
         """Has the worker's last report written, and ends the threads with the last worker. Must be called after its handler
         threads have ended, since their leases are renewed until then. Returns whether all of that is done in time."""
-        chores = self._chores
-        assert chores is not None
-        until_s = time.monotonic() + (timeout_s or _LEAVE_S + _LEAVE_EACH_S * (len(chores) - 1))
-        member.leaves = True
+        maintenance_thread = self._maintenance_thread
+        assert maintenance_thread is not None
+        until_s = time.monotonic() + (timeout_s or _LEAVE_S + _LEAVE_EACH_S * (len(maintenance_thread) - 1))
+        member.is_leaving = True
         self.woken.set()
-        if member.left.wait(until_s - time.monotonic()) and not len(chores):
-            chores.thread.join(max(0.0, until_s - time.monotonic()))
-            return not chores.thread.is_alive()
-        return member.left.is_set()
+        if member.has_left.wait(until_s - time.monotonic()) and not len(maintenance_thread):
+            maintenance_thread.thread.join(max(0.0, until_s - time.monotonic()))
+            return not maintenance_thread.thread.is_alive()
+        return member.has_left.is_set()

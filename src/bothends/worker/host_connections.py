@@ -1,7 +1,7 @@
-"""Lets everything in a process that is no handler take turns on two connections, and on a third while one of them is slow.
+"""Shares two connections among everything in a process that is no handler, and a third while one of them is slow.
 
-A borrower looks like a connection. It has a real one for a statement or a transaction, and so must keep nothing in a session.
-While the pulse runs, one connection is left to it.
+A borrower looks like a connection. It has a real one for a statement or a transaction, and so must store nothing in a session.
+While the heartbeat thread runs, one connection is left to it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ CONNECTIONS_MAX = 3
 ANSWER_S, _PATIENT_S = 30.0, 300.0
 """Seconds for which a borrower waits for its turn, or for an answer; and a patient one."""
 _SLOW_S, _SLOW_IF_BUSY_S = 1.0, 0.02
-"""Seconds after which a turn gives cause for the third connection; and while messages are handled."""
+"""Seconds after which one use of a connection gives cause for the third connection; and while messages are handled."""
 _SURPLUS_S = 5.0
 """Seconds after its last use at which the third connection is closed."""
 _AGAIN_S, _AGAIN_IF_FEWER_S = 0.1, 10.0
@@ -41,7 +41,9 @@ _log = logs.get("worker")
 
 
 class Rank(enum.Enum):
-    PULSE = enum.auto()
+    """The priority of a borrower."""
+
+    HEARTBEAT = enum.auto()
     """Goes first."""
     PROMPT = enum.auto()
     """Others depend on it, so its transactions fail rather than wait long for a lock."""
@@ -50,14 +52,14 @@ class Rank(enum.Enum):
 
 
 @dataclass(eq=False)
-class _Link:
+class _SharedConnection:
     connection: Connection
     session: Session | None = None
     """If the connection is given up while it waits for a lock, its session is ended like a frozen one."""
-    named: bool = False
-    holder: _Borrower | None = None
+    has_session: bool = False
+    borrower: _Borrower | None = None
     since_s: float = 0.0
-    spoiled: bool = False
+    must_close: bool = False
     """A new connection may not meet the same error: after a failover, say."""
     cancelled: bool = False
 
@@ -68,38 +70,38 @@ class HostConnections:
     def __init__(self, store: Store) -> None:
         self.store = store
         self.lease_s: float | None = None
-        """That of the sessions' heartbeats. None until the pulse runs, since the tables may be missing."""
-        self.most = CONNECTIONS_MAX
+        """The lease of the sessions. None until the heartbeat thread runs, since the tables may be missing."""
+        self.max_connections = CONNECTIONS_MAX
         """May be lowered, down to 1, so that a role with few connections has some left for handlers."""
-        self.busy = False
+        self.is_busy = False
         """Whether messages are being handled."""
         self._changed = threading.Condition()
         """Guards all fields below."""
-        self._links: list[_Link] = []
+        self._connections: list[_SharedConnection] = []
         """The one that has been idle longest comes first, so that a broken one is soon found."""
         self._borrowers: set[_Borrower] = set()
         self._waiting: list[_Borrower] = []
-        self._last: Rank | None = None
-        self._opening = self._told = False
+        self._last_served_rank: Rank | None = None
+        self._is_opening = self._has_logged_failure = False
         self._failure: Exception | None = None
-        self._failed_at = self._needed_at = -math.inf
+        self._failed_at = self._surplus_needed_at = -math.inf
 
     def borrower(
         self,
         rank: Rank,
         may_wait: Callable[[float], bool] | None = None,
-        meanwhile: Callable[[], None] = lambda: None,
+        while_waiting: Callable[[], None] = lambda: None,
         *,
         needs_name: bool = True,
     ) -> Connection:
         """Returns a connection for one thread, which must close it. No I/O: its statements raise the errors of ``connect``.
 
-        ``may_wait`` gets the seconds that it has waited for its turn or for an answer. ``meanwhile`` is called while the
+        ``may_wait`` gets the seconds that it has waited for its turn or for an answer. ``while_waiting`` is called while the
         server is silent. Unless it ``needs_name``, it also works while the table ``sessions`` does not.
         Without a server each borrower has a connection of its own."""
         lender = self if self.store.dialect.has_server else HostConnections(self.store)
         most_s = _PATIENT_S if rank is Rank.PATIENT else ANSWER_S
-        borrower = _Borrower(lender, rank, may_wait or (lambda waited_s: waited_s < most_s), meanwhile)
+        borrower = _Borrower(lender, rank, may_wait or (lambda waited_s: waited_s < most_s), while_waiting)
         borrower.needs_name = needs_name
         with lender._changed:
             lender._borrowers.add(borrower)
@@ -107,34 +109,37 @@ class HostConnections:
 
     def sessions(self) -> list[Session]:
         with self._changed:
-            return [link.session for link in self._links if link.session is not None]
+            return [link.session for link in self._connections if link.session is not None]
 
     # For borrowers
 
-    def take(self, borrower: _Borrower) -> _Link:
+    def take(self, borrower: _Borrower) -> _SharedConnection:
         with self._changed:
             self._waiting.append(borrower)
         try:
-            while (link := self._await_turn(borrower)) is None:
-                self._open()
+            while (link := self._wait_for_connection(borrower)) is None:
+                self._open_connection()
             return link
         finally:
             with self._changed:
                 self._waiting.remove(borrower)
                 self._changed.notify_all()
 
-    def give_back(self, link: _Link) -> None:
+    def give_back(self, link: _SharedConnection) -> None:
         with self._changed:
-            is_surplus = len(self._links) > self._wanted(0) and time.monotonic() - self._needed_at > _SURPLUS_S
-            ends = link.spoiled or is_surplus or not link.connection.usable()
-            refusal = None if ends or self._told else self._failure
-            self._told = self._told or refusal is not None
+            is_surplus = (
+                len(self._connections) > self._count_wanted_connections(0)
+                and time.monotonic() - self._surplus_needed_at > _SURPLUS_S
+            )
+            ends = link.must_close or is_surplus or not link.connection.usable()
+            refusal = None if ends or self._has_logged_failure else self._failure
+            self._has_logged_failure = self._has_logged_failure or refusal is not None
             if ends:
                 link.connection.close()  # first, so that there are never more
-            self._links.remove(link)
+            self._connections.remove(link)
             if not ends:
-                link.holder = None
-                self._links.append(link)
+                link.borrower = None
+                self._connections.append(link)
             self._changed.notify_all()
         if refusal is not None:
             _log.warning("fewer_connections", error=refusal, effect="heartbeats and chores take turns on those that are open")
@@ -142,106 +147,111 @@ class HostConnections:
     def leave(self, borrower: _Borrower) -> None:
         with self._changed:
             self._borrowers.discard(borrower)
-            while self._links and not self._borrowers:
-                self._links.pop().connection.close()
+            while self._connections and not self._borrowers:
+                self._connections.pop().connection.close()
 
     # Under the lock
 
-    def _await_turn(self, borrower: _Borrower) -> _Link | None:
+    def _wait_for_connection(self, borrower: _Borrower) -> _SharedConnection | None:
         """Returns None if the caller must open another connection first."""
         now_s = time.monotonic()
         waited_s = 0.0
         with self._changed:
             while True:
                 before_s, now_s = now_s, time.monotonic()
-                waited_s += min(now_s - before_s, self._slow_s())  # the whole process may have stood still
-                rests = now_s - self._failed_at < (_AGAIN_IF_FEWER_S if self._links else _AGAIN_S)
-                if rests and not self._links and self._failure is not None:
+                waited_s += min(now_s - before_s, self._slow_threshold_s())  # the whole process may have stood still
+                is_backing_off = now_s - self._failed_at < (_AGAIN_IF_FEWER_S if self._connections else _AGAIN_S)
+                if is_backing_off and not self._connections and self._failure is not None:
                     raise self._failure.with_traceback(None)
-                if self._next(now_s) is borrower:
-                    if self._lacks(borrower, now_s) and not rests:
-                        if not self._opening:
-                            self._opening = True
+                if self._choose_next_borrower(now_s) is borrower:
+                    if self._needs_new_connection(borrower, now_s) and not is_backing_off:
+                        if not self._is_opening:
+                            self._is_opening = True
                             return None
-                    elif (link := next((one for one in self._links if one.holder is None), None)) is not None:
-                        self._lend(link, borrower, now_s)
+                    elif (link := next((one for one in self._connections if one.borrower is None), None)) is not None:
+                        self._lend_connection(link, borrower, now_s)
                         return link
                 if not borrower.may_wait(waited_s):
                     raise StoreUnavailable("the database keeps all connections of this process's chores waiting")
-                self._changed.wait(self._slow_s() / 4)
+                self._changed.wait(self._slow_threshold_s() / 4)
 
-    def _lend(self, link: _Link, borrower: _Borrower, now_s: float) -> None:
-        if borrower.rank is not Rank.PULSE:
-            self._needed_at = now_s if self._beside_pulse() else self._needed_at
-            self._last = borrower.rank
-        elif sum(one.holder is not None for one in self._links) > 1:
-            self._needed_at = now_s
-        link.holder = borrower
+    def _lend_connection(self, link: _SharedConnection, borrower: _Borrower, now_s: float) -> None:
+        if borrower.rank is not Rank.HEARTBEAT:
+            self._surplus_needed_at = now_s if self._list_lent_except_to_heartbeat() else self._surplus_needed_at
+            self._last_served_rank = borrower.rank
+        elif sum(one.borrower is not None for one in self._connections) > 1:
+            self._surplus_needed_at = now_s
+        link.borrower = borrower
         link.since_s = now_s
         link.cancelled = False
 
-    def _next(self, now_s: float) -> _Borrower | None:
+    def _choose_next_borrower(self, now_s: float) -> _Borrower | None:
         """Returns whose turn it is. The two other ranks alternate, and within a rank the first comes first."""
-        if pulse := next((one for one in self._waiting if one.rank is Rank.PULSE), None):
-            return pulse
-        held = self._beside_pulse()
+        if heartbeat := next((one for one in self._waiting if one.rank is Rank.HEARTBEAT), None):
+            return heartbeat
+        lent = self._list_lent_except_to_heartbeat()
         waiting = self._waiting
-        if len(held) > 1 or any(now_s - link.since_s < self._slow_s() for link in held):
+        if len(lent) > 1 or any(now_s - link.since_s < self._slow_threshold_s() for link in lent):
             return None
-        if any(link.holder is not None and link.holder.rank is Rank.PATIENT for link in held):
+        if any(link.borrower is not None and link.borrower.rank is Rank.PATIENT for link in lent):
             waiting = [one for one in waiting if one.rank is not Rank.PATIENT]
-        return min(waiting, key=lambda one: one.rank is self._last, default=None)
+        return min(waiting, key=lambda one: one.rank is self._last_served_rank, default=None)
 
-    def _lacks(self, borrower: _Borrower, now_s: float) -> bool:
-        """Connecting may take seconds, so the pulse leaves that to others unless it has nothing to wait for."""
-        if borrower.rank is not Rank.PULSE:
-            return len(self._links) < self._wanted(len(self._beside_pulse()))
-        stuck = all(link.holder is not None and now_s - link.since_s >= self._slow_s() for link in self._links)
-        return not self._links or (stuck and self._failure is None and len(self._links) < self.most)
+    def _needs_new_connection(self, borrower: _Borrower, now_s: float) -> bool:
+        """Connecting may take seconds, so the heartbeat thread leaves that to others unless it has nothing to wait for."""
+        if borrower.rank is not Rank.HEARTBEAT:
+            return len(self._connections) < self._count_wanted_connections(len(self._list_lent_except_to_heartbeat()))
+        stuck = all(
+            link.borrower is not None and now_s - link.since_s >= self._slow_threshold_s() for link in self._connections
+        )
+        return not self._connections or (stuck and self._failure is None and len(self._connections) < self.max_connections)
 
-    def _wanted(self, held: int) -> int:
-        return min(self.most, held + 1 + any(one.rank is Rank.PULSE for one in self._borrowers))
+    def _count_wanted_connections(self, lent: int) -> int:
+        return min(self.max_connections, lent + 1 + any(one.rank is Rank.HEARTBEAT for one in self._borrowers))
 
-    def _beside_pulse(self) -> list[_Link]:
-        return [link for link in self._links if link.holder is not None and link.holder.rank is not Rank.PULSE]
+    def _list_lent_except_to_heartbeat(self) -> list[_SharedConnection]:
+        return [link for link in self._connections if link.borrower is not None and link.borrower.rank is not Rank.HEARTBEAT]
 
-    def _slow_s(self) -> float:
-        return _SLOW_IF_BUSY_S if self.busy else _SLOW_S
+    def _slow_threshold_s(self) -> float:
+        return _SLOW_IF_BUSY_S if self.is_busy else _SLOW_S
 
     # Without the lock
 
-    def _open(self) -> None:
-        """A failure is raised by the next ``_await_turn``, if no other connection is open."""
+    def _open_connection(self) -> None:
+        """A failure is raised by the next ``_wait_for_connection``, if no other connection is open."""
         link = failure = None
         try:
             connection = self.store.connect(name="bothends host", factory=self.store.guard_class(is_async=False))
-            opened = link = _Link(connection)
-            guard_of(connection.driver).may_wait = lambda silent_s: self._may_wait(opened, silent_s)
+            opened = link = _SharedConnection(connection)
+            guard_of(connection.driver).may_wait = lambda silent_s: self._may_wait_for_answer(opened, silent_s)
         except Exception as error:
             failure = error
         finally:
             with self._changed:
-                self._opening, self._failure, self._told = False, failure, self._told and failure is not None
+                self._is_opening = False
+                self._failure = failure
+                self._has_logged_failure = self._has_logged_failure and failure is not None
                 self._failed_at = -math.inf if failure is None else time.monotonic()
-                self._links += filter(None, [link])
-                self._needed_at = time.monotonic()
+                self._connections += filter(None, [link])
+                self._surplus_needed_at = time.monotonic()
                 self._changed.notify_all()
 
-    def _may_wait(self, link: _Link, silent_s: float) -> bool:
-        """Runs on the holder's thread. Its statement is cancelled if the pulse can get no other connection."""
-        assert link.holder is not None
-        link.holder.meanwhile()
-        if link.holder.rank is not Rank.PULSE and not link.cancelled and silent_s >= (self.lease_s or math.inf) / 4:
+    def _may_wait_for_answer(self, link: _SharedConnection, silent_s: float) -> bool:
+        """Is called on the borrower's thread. Its statement is cancelled if the heartbeat thread can get no other
+        connection."""
+        assert link.borrower is not None
+        link.borrower.while_waiting()
+        if link.borrower.rank is not Rank.HEARTBEAT and not link.cancelled and silent_s >= (self.lease_s or math.inf) / 4:
             with self._changed:
-                is_full = self._failure is not None or len(self._links) >= self.most
-                all_held = all(one.holder is not None for one in self._links)
-                link.cancelled = is_full and all_held and any(one.rank is Rank.PULSE for one in self._waiting)
+                is_full = self._failure is not None or len(self._connections) >= self.max_connections
+                all_lent = all(one.borrower is not None for one in self._connections)
+                link.cancelled = is_full and all_lent and any(one.rank is Rank.HEARTBEAT for one in self._waiting)
             if link.cancelled:
                 try:
                     link.connection.cancel()
                 except Exception as error:
                     _log.debug("statement_not_cancelled", error=error)
-        return link.holder.may_wait(silent_s)
+        return link.borrower.may_wait(silent_s)
 
 
 class _Borrower:
@@ -252,22 +262,22 @@ class _Borrower:
     needs_name = True
 
     def __init__(
-        self, lender: HostConnections, rank: Rank, may_wait: Callable[[float], bool], meanwhile: Callable[[], None]
+        self, lender: HostConnections, rank: Rank, may_wait: Callable[[float], bool], while_waiting: Callable[[], None]
     ) -> None:
         self._lender = lender
         self.rank = rank
         self.may_wait = may_wait
-        self.meanwhile = meanwhile
-        self._link: _Link | None = None
-        self._lost = False
+        self.while_waiting = while_waiting
+        self._link: _SharedConnection | None = None
+        self._is_transaction_lost = False
         """Whether its transaction has ended with the connection. Later statements must not run without it."""
 
     def execute(self, statement: Sql, /) -> Result:
-        return self._use(lambda connection: connection.execute(statement))
+        return self._call_with_connection(lambda connection: connection.execute(statement))
 
     def begin(self) -> None:
-        self._lost = False
-        self._use(lambda connection: connection.begin())
+        self._is_transaction_lost = False
+        self._call_with_connection(lambda connection: connection.begin())
         if self.rank is Rank.PROMPT:
             run(self._lender.store.admin.give_way(_LOCK_S, ANSWER_S), self)
 
@@ -276,18 +286,19 @@ class _Borrower:
         return self.execute(first)
 
     def commit(self) -> None:
-        self._use(lambda connection: connection.commit())
+        self._call_with_connection(lambda connection: connection.commit())
 
     def commit_with(self, check: Sql, /) -> None:
-        self._use(lambda connection: connection.commit_with(check))
+        self._call_with_connection(lambda connection: connection.commit_with(check))
 
     def rollback(self) -> None:
-        link, self._link, self._lost = self._link, None, False
+        link, self._link = self._link, None
+        self._is_transaction_lost = False
         if link is not None:
-            spoiled, link.spoiled = link.spoiled, True
+            must_close, link.must_close = link.must_close, True
             try:
                 link.connection.rollback()
-                link.spoiled = spoiled
+                link.must_close = must_close
             finally:
                 self._lender.give_back(link)
 
@@ -295,7 +306,7 @@ class _Borrower:
         return self._link is not None
 
     def usable(self) -> bool:
-        return not self._lost
+        return not self._is_transaction_lost
 
     def cancel(self) -> None:
         """Does nothing: by the time that the server acts, the statement may be another borrower's."""
@@ -306,24 +317,25 @@ class _Borrower:
         finally:
             self._lender.leave(self)
 
-    def _use(self, action: Callable[[Connection], T]) -> T:
-        if self._lost:
+    def _call_with_connection(self, action: Callable[[Connection], T]) -> T:
+        if self._is_transaction_lost:
             raise StoreUnavailable("the connection to the database was lost within a transaction")
         lender = self._lender
         was_inside = self._link is not None
         link = self._link = self._link or lender.take(self)
         connection = link.connection
         try:
-            if not link.named and not was_inside and lender.lease_s is not None and self.needs_name:
+            if not link.has_session and not was_inside and lender.lease_s is not None and self.needs_name:
                 link.session = run(lender.store.sessions.open(connection.driver, lender.lease_s), connection)
-                link.named = True
+                link.has_session = True
             return action(connection)
         except Exception as error:
             fault = fault_of(error)
             gave_way = fault is StoreFault.TIMED_OUT or (fault is StoreFault.CONTENTION and was_inside)
-            link.spoiled = link.spoiled or not (gave_way or is_refusal(error))
+            link.must_close = link.must_close or not (gave_way or is_refusal(error))
             raise
         finally:
             if not connection.usable() or not connection.in_transaction():
-                self._link, self._lost = None, was_inside and not connection.usable()
+                self._link = None
+                self._is_transaction_lost = was_inside and not connection.usable()
                 lender.give_back(link)

@@ -1,4 +1,4 @@
-"""Holds what the workers of one process share, as far as they use the same store: the lender of handlers' connections, the
+"""Contains what the workers of one process share, as far as they use the same store: the lender of handlers' connections, the
 connections of all that is no handler, and the database's clock."""
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Protocol
 from bothends.stores import Store
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
-from bothends.worker.connection_lender import Lender
+from bothends.worker.connection_lender import ConnectionLender
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.host_connections import HostConnections, Rank
 
@@ -18,7 +18,7 @@ __all__ = ["HostState", "Pool"]
 
 
 class Pool(Protocol):
-    """Has connections that belong to no single worker. The pulse thread calls both methods, so neither may wait."""
+    """Has connections that belong to no single worker. The heartbeat thread calls both methods, so neither may wait."""
 
     def sessions(self) -> Sequence[Session]:
         """Returns the sessions that must be renewed."""
@@ -27,8 +27,8 @@ class Pool(Protocol):
         """Is called about once a second while a worker runs, also during an outage."""
 
 
-class _Wake(threading.Event):
-    """Also sets ``woken``."""
+class _ChainedEvent(threading.Event):
+    """An event that also sets ``woken``."""
 
     def __init__(self, woken: threading.Event) -> None:
         super().__init__()
@@ -44,24 +44,25 @@ class HostState:
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.lender = Lender()
+        self.lender = ConnectionLender()
         self.pools: list[Pool] = [self.lender]
         """Must be complete before the first worker runs."""
         self.connections = HostConnections(store)
         self.woken = threading.Event()
-        """The chores thread waits for it."""
+        """The maintenance thread waits for it."""
         self.shortest_lease_s, self.longest_lease_s = float("inf"), 0.0
-        """Of its workers. The pulse beats for the first, and sessions last for the second."""
+        """The leases of its workers. The shortest sets the interval of heartbeats, and sessions last for the longest."""
         self.clock = DatabaseClock(self.shortest_lease_s)
 
-    def expect(self, lease_s: float) -> None:
+    def register_lease(self, lease_s: float) -> None:
         """Notes the lease of a worker that will run. Must be called for all before the first one does."""
         self.longest_lease_s = max(self.longest_lease_s, lease_s)
         if lease_s < self.shortest_lease_s:
-            self.shortest_lease_s, self.clock = lease_s, DatabaseClock(lease_s / 2)
+            self.shortest_lease_s = lease_s
+            self.clock = DatabaseClock(lease_s / 2)
 
     def connect(self, *, name: str = "bothends") -> Connection:
-        """Stands for ``Store.connect``. On a server the connection is shared, so nothing may be kept in its session."""
+        """Stands for ``Store.connect``. On a server the connection is shared, so nothing may be stored in its session."""
         return self.connections.borrower(Rank.PATIENT) if self.store.dialect.has_server else self.store.connect(name=name)
 
     def connect_briefly(self, *, name: str = "bothends") -> Connection:
@@ -70,6 +71,6 @@ class HostState:
             return self.store.connect(name=name)
         return self.connections.borrower(Rank.PROMPT, needs_name=False)
 
-    def new_wake(self) -> threading.Event:
+    def make_wake_event(self) -> threading.Event:
         """Returns a worker's ``SharedState.wake``."""
-        return _Wake(self.woken)
+        return _ChainedEvent(self.woken)

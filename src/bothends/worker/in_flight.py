@@ -3,7 +3,7 @@ no clock and never waits. ``in_flight_lock.py`` puts the lock around it.
 
     poll thread      assign ─▶ take_in ─┐                                     time_out ─▶ a new thread       ┌─▶ acknowledge
                                         ▼                                        ▲                           │
-    handler thread                   hand_out ─▶ name ─▶ begin ─▶ enter ─▶ (user code) ─▶ leave ─▶ may_commit ─▶ settle
+    handler thread           hand_out ─▶ name_records ─▶ begin ─▶ enter ─▶ (user code) ─▶ leave ─▶ may_commit ─▶ settle
 
 **Two fences.** A run may *begin* only while its partitions are this worker's. Once it has begun, it may *commit* without them:
 whoever reads a partition next meets that message before later ones of its key, and the inbox admits one run. That reader
@@ -31,23 +31,23 @@ from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey, OrderingKey
-from bothends.worker.adaptive_concurrency import SOON_S, Width
+from bothends.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
 from bothends.worker.dispatcher import Dispatcher
 from bothends.worker.fetch_limits import FetchedRecords, size_of
 from bothends.worker.outcome_counts import OutcomeCounts
 from bothends.worker.priority_bands import BandedDispatcher
-from bothends.worker.queue_prefetch import Demand
+from bothends.worker.queue_prefetch import QueuePrefetch
 from bothends.worker.work import DispatchKey, Duties, Item, Stall, TimedOut, Work
 
 __all__ = ["InFlight", "Phase"]
 
 _LEASES_MAX = 64
-"""Most leased keys, unless there are more places."""
-_AHEAD_PLACES = 32
-"""Most places for which whole batches are fetched ahead."""
+"""Most leased keys, unless there are more slots."""
+_AHEAD_SLOTS = 32
+"""Most slots for which whole batches are fetched ahead."""
 _OVERDUE = 2
 """Work is overdue after this many times its expected time. A retry is at once: it is unknown how much is parked behind it."""
-_PLACE = attrgetter("origin.topic", "origin.partition")
+_TOPIC_AND_PARTITION = attrgetter("origin.topic", "origin.partition")
 _NAMELESS: Name = ("", "")
 _FAILED_OVER = "the database has failed over or was restarted"
 _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
@@ -67,8 +67,9 @@ class Phase(enum.IntEnum):
     """The time to stop is over. No user code may begin, and nothing may be committed."""
 
 
-class _Thread:
-    """A place, which runs one work at a time: a thread, or a task for coroutines. After a timeout a new thread has it."""
+class _SlotState:
+    """The state of a *slot*, which processes one work at a time: on a thread, or as a task for coroutines. After a timeout
+    a new thread has the slot."""
 
     __slots__ = ("began_s", "seen", "server", "session", "work")
 
@@ -77,7 +78,7 @@ class _Thread:
         self.session: Session | None = None
         """Names the connection that it has now."""
         self.server: str | None = None
-        """That of its latest connection."""
+        """The server of its latest connection."""
         self.began_s = 0.0
         self.seen = (math.inf, 0.0)
         """The deadline of its work, which changes with each message, and when that value was first seen."""
@@ -85,10 +86,10 @@ class _Thread:
 
 class InFlight:
     """With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
-    then, so they stay with this worker even if their partition is taken away. With ``goes_back`` the positions are in the
-    handlers' database, and go back with it. With ``soon_s`` the records come from queues, and only those are fetched that will
-    run in about that time. With ``bands`` these are all topics, and the records of an earlier one go first. Times are seconds
-    of one monotonic clock."""
+    then, so they stay with this worker even if their partition is taken away. With ``positions_in_database`` the positions are
+    in the handlers' database, and go back with it. With ``soon_s`` the records come from queues, and only those are fetched
+    that will run in about that time. With ``bands`` these are all topics, and the records of an earlier one go first. Times are
+    seconds of one monotonic clock."""
 
     def __init__(
         self,
@@ -97,47 +98,47 @@ class InFlight:
         *,
         acknowledged_first: bool = False,
         coroutines: bool = False,
-        goes_back: bool = False,
+        positions_in_database: bool = False,
         soon_s: float | None = None,
         bands: Sequence[str] = (),
     ) -> None:
         self.phase = Phase.RUNNING
-        self.news = False
-        """Whether a waiting thread may have something to do. The monitor resets it."""
+        self.has_news = False
+        """Whether a waiting thread may have something to do. The in-flight lock resets it."""
         self.counts = OutcomeCounts()
         self.handed_out_s = 0.0
         """When a thread has last got work."""
         self._acknowledged_first = acknowledged_first
-        self._goes_back = goes_back
+        self._positions_in_database = positions_in_database
         self._server: str | None = None
-        self._must_go_back = False
+        self._must_rejoin = False
         self._bands = BandedDispatcher(bands, threads) if bands else None
         self._dispatcher = Dispatcher() if self._bands is None else self._bands
-        self._width = Width(coroutines=coroutines, singly=batch_max == 1)
-        self._demand = None if soon_s is None else Demand(soon_s)
-        self._behind = False
-        """Whether records waited at the last ``stays_behind``, and no new ones have found the queue empty since."""
-        records_max = 4 * max(batch_max * min(threads, _AHEAD_PLACES), threads)
-        # A thread that finds no urgent record takes another. So each partition must be able to keep all threads busy.
+        self._concurrency = AdaptiveConcurrency(coroutines=coroutines, singly=batch_max == 1)
+        self._prefetch = None if soon_s is None else QueuePrefetch(soon_s)
+        self._has_backlog = False
+        """Whether records waited at the last ``has_lasting_backlog``, and no new ones have found the queue empty since."""
+        records_max = 4 * max(batch_max * min(threads, _AHEAD_SLOTS), threads)
+        # A thread that finds no urgent record takes another. So each partition must be able to occupy all threads.
         self._fetched = FetchedRecords(records_max, records_max if bands else 2 * batch_max)
-        self._threads = [_Thread() for _ in range(threads)]
-        self._vacant = list(range(threads))
-        """A heap of the places without work."""
-        self._working: dict[int, _Thread] = {}
-        self._quick: dict[int, _Thread] = {}
-        """Those of them that are not *slow*. A slow one's work has not got on, or has been overdue, for ``SOON_S``. Another
+        self._slots = [_SlotState() for _ in range(threads)]
+        self._vacant_slots = list(range(threads))
+        """A heap of the slots without work."""
+        self._working_slots: dict[int, _SlotState] = {}
+        self._quick_slots: dict[int, _SlotState] = {}
+        """The working slots that are not *slow*. A slow one's work has not got on, or has been overdue, for ``SOON_S``. Another
         thread may then work in its stead."""
         self._coroutines = coroutines
         self._assignment = 0
         """The number of the newest assignment."""
-        self._checked = -1
+        self._checked_assignment = -1
         """The newest assignment whose messages may run."""
         self._owned: dict[Partition, int] = {}
         self._paused: set[Partition] = set()
         self._pauses: set[Pause] = set()
-        self._jam: Stall | None = None
-        self._abandoned: list[Session] = []
-        self._markers: list[int] = []
+        self._stuck_reason: Stall | None = None
+        self._abandoned_sessions: list[Session] = []
+        self._markers_to_void: list[int] = []
         self._settled: list[Item] = []
         self._leases: dict[OrderingKey, Lease] = {}
 
@@ -153,7 +154,7 @@ class InFlight:
     # The poll thread
 
     def assign(self, partitions: Iterable[Partition]) -> None:
-        """Notes that these partitions are assigned to this worker. Their records wait until ``checked`` names this
+        """Notes that these partitions are assigned to this worker. Their records wait until ``mark_checked`` names this
         assignment."""
         partitions = list(partitions)
         self._assignment += 1
@@ -162,9 +163,9 @@ class InFlight:
             self._owned[partition] = self._assignment
             self._paused.discard(partition)
         if partitions:
-            self._disown()
+            self._release_revoked_partitions()
 
-    def expire(self, partitions: Iterable[Partition] | None = None) -> None:
+    def revoke(self, partitions: Iterable[Partition] | None = None) -> None:
         """Notes that these partitions (None: all) belong to another member. Their messages in flight are never
         acknowledged."""
         partitions = list(self._owned if partitions is None else partitions)
@@ -172,31 +173,31 @@ class InFlight:
         for partition in partitions:
             self._owned.pop(partition, None)
             self._paused.discard(partition)
-        self._disown()
+        self._release_revoked_partitions()
 
-    def made_anew(self, topics: Container[str]) -> None:
+    def note_topics_recreated(self, topics: Container[str]) -> None:
         """Notes that these topics were deleted and made anew. No reader will meet their old messages again."""
-        for work in self.unsettled():
-            if not self._owns(work) and any(partition.topic in topics for partition, _ in work.assignments):
+        for work in self.unsettled_work():
+            if not self._owns_partitions(work) and any(partition.topic in topics for partition, _ in work.assignments):
                 work.void = "its topic was deleted and made anew"
 
     def needs_partitions(self) -> bool:
         """Returns whether work would be thrown away if this worker left its group now."""
-        works = [work for work in self.unsettled() if work.items and self._owns(work)]
+        works = [work for work in self.unsettled_work() if work.items and self._owns_partitions(work)]
         return not self._acknowledged_first and any(not work.names for work in works)
 
-    def must_go_back(self) -> bool:
+    def take_rejoin_request(self) -> bool:
         """Returns, once, whether the worker must join its group anew, and read from the stored positions."""
-        must, self._must_go_back = self._must_go_back, False
+        must, self._must_rejoin = self._must_rejoin, False
         return must
 
-    def give_up(self, partitions: set[Partition] | None = None) -> None:
+    def drop_waiting_records(self, partitions: set[Partition] | None = None) -> None:
         """Drops records of these partitions (None: of all) that no thread has begun."""
         if partitions is not None and self._acknowledged_first:
             return
         self._dispatcher.drop(lambda item: partitions is None or item.partition in partitions)
 
-    def busy(self, partitions: set[Partition] | None = None) -> bool:
+    def has_records(self, partitions: set[Partition] | None = None) -> bool:
         """Returns whether records of these partitions (None: of any) run or wait."""
         return any(partitions is None or item.partition in partitions for item in self._dispatcher)
 
@@ -207,27 +208,27 @@ class InFlight:
         else:
             self._pauses.discard(why)
 
-    def jam(self, why: Stall | None) -> None:
+    def set_stuck(self, why: Stall | None) -> None:
         """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
-        self._jam = why
-        self.news = True
+        self._stuck_reason = why
+        self.has_news = True
         if why:
             self.drop_waiting_keys()
 
     def drop_waiting_keys(self) -> None:
-        """Lets the leases run out that no thread has begun, so that other workers can retry their keys."""
+        """Lets the leases expire that no thread has begun, so that other workers can retry their keys."""
         while self._dispatcher.leases:
             self._end_lease(self._dispatcher.leases.pop())
 
-    def balance(self) -> tuple[list[Partition], list[Partition]]:
+    def choose_partitions_to_pause_and_resume(self) -> tuple[list[Partition], list[Partition]]:
         """Returns the partitions to pause, because their records pile up or none are taken in, and those to resume."""
-        closed = bool(self._pauses or self._jam)
+        closed = bool(self._pauses or self._stuck_reason)
         owned = self._owned
         paused = self._paused
         pause = []
         resume = []
         for partition in owned:
-            fill = self._fetched.fill(partition, len(owned))
+            fill = self._fetched.fill_ratio(partition, len(owned))
             if partition not in paused:
                 if fill >= 1 or closed:
                     pause.append(partition)
@@ -238,94 +239,94 @@ class InFlight:
             paused.difference_update(resume)
         return pause, resume
 
-    def reads(self) -> bool:
+    def is_reading(self) -> bool:
         """Returns whether this worker has partitions, and has paused none."""
-        return bool(self._owned) and not (self._paused or self._pauses or self._jam)
+        return bool(self._owned) and not (self._paused or self._pauses or self._stuck_reason)
 
-    def room(self, now_s: float, *, for_one_thread: bool = False) -> int:
+    def count_records_to_fetch(self, now_s: float, *, for_one_thread: bool = False) -> int:
         """Returns how many records the next poll may fetch. Only on queues can that be none."""
-        most = self._fetched.poll_max()
-        if self._demand is None:
+        most = self._fetched.max_records_to_poll()
+        if self._prefetch is None:
             return most
         if self._bands is not None:
-            return min(most, sum(self.room_by_band(now_s, for_one_thread=for_one_thread).values()))
-        ahead = self._demand.ahead(now_s)
+            return min(most, sum(self.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread).values()))
+        ahead = self._prefetch.count_messages_to_prefetch(now_s)
         waiting = self._dispatcher.waiting
-        idle = self._idle()
+        idle = self._count_idle_slots()
         if self._dispatcher.leases:  # threads go from retry to retry, and give a turn only to records that wait here
-            idle += sum(work.lease is not None for work in self.unsettled())
+            idle += sum(work.lease is not None for work in self.unsettled_work())
         if for_one_thread:
-            most = min(most, max(1, ahead // len(self._threads)))
+            most = min(most, max(1, ahead // len(self._slots)))
         wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0  # fewer and fuller requests, which are billed
-        return min(most, wanted if wanted >= idle else idle - self._dispatcher.ready_keys(idle))
+        return min(most, wanted if wanted >= idle else idle - self._dispatcher.count_ready_keys(idle))
 
-    def room_by_band(self, now_s: float, *, for_one_thread: bool = False) -> dict[str, int]:
-        """Divides ``room`` among the queues of bands; is empty for other topics. Lower bands take no room from higher ones.
-        One record of each is taken ahead: a queue answers too late for a thread that has just become free."""
-        if self._bands is None or self._demand is None:
+    def count_records_to_fetch_by_band(self, now_s: float, *, for_one_thread: bool = False) -> dict[str, int]:
+        """Divides the records to fetch among the queues of bands; is empty for other topics. Lower bands take no room from
+        higher ones. One record of each is taken ahead: a queue answers too late for a thread that has just become free."""
+        if self._bands is None or self._prefetch is None:
             return {}
-        ahead = self._demand.ahead(now_s)
-        idle = self._idle()
+        ahead = self._prefetch.count_messages_to_prefetch(now_s)
+        idle = self._count_idle_slots()
         waiting = 0
         rooms = {}
-        most = max(1, ahead // len(self._threads)) if for_one_thread else idle + ahead
+        most = max(1, ahead // len(self._slots)) if for_one_thread else idle + ahead
         for band, (topic, own) in enumerate(zip(self._bands.topics, self._bands.waiting_by_band(), strict=True)):
             waiting += own
             wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0
-            rooms[topic] = max(min(most, max(wanted, idle - self._bands.ready_keys(idle, band + 1))), 0 if own else 1)
+            rooms[topic] = max(min(most, max(wanted, idle - self._bands.count_ready_keys(idle, band + 1))), 0 if own else 1)
         return rooms
 
-    def took_from_queue(self, age_s: float) -> None:
-        if self._demand is not None:
-            self._demand.took(age_s)
+    def note_queue_age(self, age_s: float) -> None:
+        if self._prefetch is not None:
+            self._prefetch.note_message_age(age_s)
 
-    def oldest_of_bands(self) -> Record | None:
+    def find_oldest_band_record(self) -> Record | None:
         """A band that falls behind is seldom taken from, but one of its records is always here. None without bands."""
-        heads = () if self._bands is None else (item.record for item in self._bands.heads())
+        heads = () if self._bands is None else (item.record for item in self._bands.first_record_of_each_band())
         return min((one for one in heads if one.timestamp_ms > 0), key=attrgetter("timestamp_ms"), default=None)
 
     def expects_more(self, now_s: float) -> bool:
         """Returns whether a queue has a backlog, whose next message has not come yet."""
-        return self._demand is not None and self._demand.expects_more(now_s)
+        return self._prefetch is not None and self._prefetch.expects_more(now_s)
 
-    def finishes_in_s(self) -> float:
+    def time_to_finish_taken_s(self) -> float:
         """Returns the time within which the messages that were taken from queues should have begun. 0 if handlers are slow."""
-        return 2 * self._demand.soon_s if self._demand is not None and self._demand.is_quick else 0.0
+        return 2 * self._prefetch.soon_s if self._prefetch is not None and self._prefetch.is_quick else 0.0
 
-    def _idle(self) -> int:
-        return len(self._vacant)
+    def _count_idle_slots(self) -> int:
+        return len(self._vacant_slots)
 
-    def computes_for_s(self) -> float:
-        """Returns for how long the waiting records will keep the interpreter busy. 0 if handlers wait."""
-        if not self._width.alone or len(self._quick) < len(self._working):
+    def cpu_backlog_s(self) -> float:
+        """Returns for how long the waiting records will occupy the interpreter. 0 if handlers wait."""
+        if not self._concurrency.is_single_threaded or len(self._quick_slots) < len(self._working_slots):
             return 0.0
-        return self._width.seconds_for(self._dispatcher.waiting)
+        return self._concurrency.estimate_s(self._dispatcher.waiting)
 
     def occupied_for_s(self) -> float:
         """Returns for how long neither more records nor another thread will be of use: for ever while a thread waits for a
-        connection, and else until the most urgent records have run, if every place works. Queues need answers sooner."""
-        if self._demand is not None:
+        connection, and else until the most urgent records have run, if every slot works. Queues need answers sooner."""
+        if self._prefetch is not None:
             return 0.0
-        if any(work.waits_since_s is not None for work in self.unsettled()):
+        if any(work.waits_since_s is not None for work in self.unsettled_work()):
             return math.inf
         waiting = self._dispatcher.waiting if self._bands is None else next(filter(None, self._bands.waiting_by_band()), 0)
-        return 0.0 if self._vacant else self._width.seconds_for(waiting) / len(self._threads)
+        return 0.0 if self._vacant_slots else self._concurrency.estimate_s(waiting) / len(self._slots)
 
     def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
         """Queues records. Those that have the same of ``keys`` run in order. Drops records of partitions that belong to other
         members."""
         items: list[Item] = []
         keys = iter(keys)
-        for (topic, number), run in groupby(records, _PLACE):
+        for (topic, number), run in groupby(records, _TOPIC_AND_PARTITION):
             partition = Partition(topic, number)
             assignment = self._owned.get(partition, -1)
             taken = [Item(one, partition, assignment, next(keys), size_of(one)) for one in run]
             if assignment >= 0:
                 self._fetched.add(partition, *map(_SIZE, taken))
                 items += taken
-        self._behind = self._behind and self._dispatcher.waiting > 0
+        self._has_backlog = self._has_backlog and self._dispatcher.waiting > 0
         self._dispatcher.add(items)
-        self._offer()
+        self._wake_threads_if_needed()
 
     def acknowledge(self) -> list[RecordPosition]:
         """Returns the positions of settled records that still belong to this worker, each once."""
@@ -334,7 +335,7 @@ class InFlight:
         for (partition, assignment), run in groupby(settled, _ASSIGNMENT):
             if self._owned.get(partition) == assignment:
                 items = list(run)
-                self._fetched.done(partition, *map(_SIZE, items))
+                self._fetched.remove(partition, *map(_SIZE, items))
                 found += [item.record.origin for item in items]
         return found
 
@@ -343,17 +344,18 @@ class InFlight:
         for each. Also notes which threads are slow, so it must be called often. ``left_s`` returns the seconds that
         a work has after its deadline."""
         found = []
-        for index, thread in list((self._quick if self._coroutines else self._working).items()):  # coroutines time themselves
+        # Coroutines time themselves.
+        for index, thread in list((self._quick_slots if self._coroutines else self._working_slots).items()):
             old = thread.work
             if old is None or (old.waits_since_s is not None and self.phase is not Phase.HALTED):
                 continue
-            if index in self._quick:
+            if index in self._quick_slots:
                 if thread.seen[0] != old.deadline_s:
                     thread.seen = old.deadline_s, now_s
-                due_s = thread.began_s + _OVERDUE * self._width.seconds_for(len(old.items))
+                due_s = thread.began_s + _OVERDUE * self._concurrency.estimate_s(len(old.items))
                 if now_s - min(thread.seen[1], due_s) >= SOON_S:
-                    del self._quick[index]
-                    self._offer()
+                    del self._quick_slots[index]
+                    self._wake_threads_if_needed()
             if not old.culprits or old.deadline_s > now_s:
                 continue
             if (more_s := left_s(old)) > 0:
@@ -365,15 +367,15 @@ class InFlight:
                 thread.work.begun = old.begun
                 thread.work.void = old.void
                 found.append(TimedOut(thread.work, old.culprits, thread.session))
-                self._abandoned += filter(None, [thread.session])
+                self._abandoned_sessions += filter(None, [thread.session])
                 thread.session = None
         return found
 
     def stop(self) -> None:
         """Hands out no more work. Records that no thread has begun are left to the other members of the group."""
         self.phase = max(self.phase, Phase.STOPPING)
-        self.news = True
-        self.give_up()
+        self.has_news = True
+        self.drop_waiting_records()
 
     def halt(self) -> list[TimedOut]:
         """Ends the time to stop, at which every deadline is due."""
@@ -381,16 +383,16 @@ class InFlight:
         self.stop()
         return self.time_out(math.inf)
 
-    def unsettled(self) -> list[Work]:
-        return [thread.work for thread in self._working.values() if thread.work is not None]
+    def unsettled_work(self) -> list[Work]:
+        return [thread.work for thread in self._working_slots.values() if thread.work is not None]
 
     # Handler threads
 
-    def next_place(self) -> int | None:
-        """Returns the only place that may get work now, if any waits."""
-        if self.phase is not Phase.RUNNING or self._checked != self._assignment or self._jam is not None:
+    def next_slot(self) -> int | None:
+        """Returns the only slot that may get work now, if any waits."""
+        if self.phase is not Phase.RUNNING or self._checked_assignment != self._assignment or self._stuck_reason is not None:
             return None
-        return self._first_free() if self._has_waiting() else None
+        return self._choose_free_slot() if self._has_waiting_work() else None
 
     def has_ready(self) -> bool:
         """Returns whether some of the waiting work could begin."""
@@ -398,62 +400,62 @@ class InFlight:
 
     def hand_out(self, index: int, most: int, now_s: float) -> Work | None:
         """Returns the next work of a thread: a key, or at most ``most`` records. Returns None if it has none now."""
-        thread = self._threads[index]
+        thread = self._slots[index]
         assert thread.work is None
-        if self.next_place() != index:
+        if self.next_slot() != index:
             return None
-        free = 1 if self._width.alone else len(self._vacant)
+        free = 1 if self._concurrency.is_single_threaded else len(self._vacant_slots)
         if lease := self._dispatcher.next_lease(now_s):
             thread.work = Work(index, lease=lease)
-        elif items := self._dispatcher.next_records(most, now_s, free, self._width.soon_done):
+        elif items := self._dispatcher.next_records(most, now_s, free, self._concurrency.is_soon_done):
             thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
         else:
             return None
-        heapq.heappop(self._vacant)
-        self._working[index] = self._quick[index] = thread
+        heapq.heappop(self._vacant_slots)
+        self._working_slots[index] = self._quick_slots[index] = thread
         self.handed_out_s = thread.began_s = now_s
         thread.seen = (math.inf, now_s)
-        self._dispatcher.hold(thread.work)
-        self._offer()
+        self._dispatcher.lock_keys(thread.work)
+        self._wake_threads_if_needed()
         return thread.work
 
-    def shorten(self, work: Work, count: int) -> list[Item]:
+    def shorten_work(self, work: Work, count: int) -> list[Item]:
         """Takes back all but the first ``count`` records. Returns the records that the thread is likely to get next; they stay
         in the queue."""
         if count < len(work.items):
-            was_owned = self._owns(work)
-            self._dispatcher.release(work)
-            self._keep(work, work.items[:count])
+            was_owned = self._owns_partitions(work)
+            self._dispatcher.unlock_keys(work)
+            self._assign_records(work, work.items[:count])
             if not was_owned:
-                self._drop_foreign()
-        return self._dispatcher.likely_next(count) if len(self._working) == 1 else []
+                self._drop_revoked_records()
+        return self._dispatcher.peek_next_records(count) if len(self._working_slots) == 1 else []
 
-    def name(self, work: Work, names: Sequence[Name], *, has_inbox: bool = True) -> Sequence[int]:
+    def name_records(self, work: Work, names: Sequence[Name], *, has_inbox: bool = True) -> Sequence[int]:
         """Notes by which names the inbox knows the records; it knows none without an id. Takes back those that are claimed,
         and later ones of their keys. Returns the indexes of the others. If none is left, the work has ended."""
-        kept: Sequence[int] = range(len(names))
-        if self._dispatcher.has_claims and self._owns(work):
-            self._dispatcher.release(work)
-            kept = self._dispatcher.hold_back(work.items, names)
-            names = [names[index] for index in kept]
-            self._keep(work, [work.items[index] for index in kept])
-            if not kept:
-                self._vacate(work)
-                self._offer()
-        if has_inbox and _NAMELESS not in names and self._owns(work):
+        runnable: Sequence[int] = range(len(names))
+        if self._dispatcher.has_claims and self._owns_partitions(work):
+            self._dispatcher.unlock_keys(work)
+            runnable = self._dispatcher.hold_back(work.items, names)
+            names = [names[index] for index in runnable]
+            self._assign_records(work, [work.items[index] for index in runnable])
+            if not runnable:
+                self._vacate_slot(work)
+                self._wake_threads_if_needed()
+        if has_inbox and _NAMELESS not in names and self._owns_partitions(work):
             work.names = names
-        return kept
+        return runnable
 
-    def _keep(self, work: Work, items: Sequence[Item]) -> None:
+    def _assign_records(self, work: Work, items: Sequence[Item]) -> None:
         """Gives a work, whose keys are released, these of its records."""
         work.items = items
         work.assignments = frozenset(map(_ASSIGNMENT, items))
-        self._dispatcher.hold(work)
-        self._offer()
+        self._dispatcher.lock_keys(work)
+        self._wake_threads_if_needed()
 
     def may_begin(self, work: Work) -> bool:
         """The first fence. Returns whether a handler may be called."""
-        return self._jam is None and self._owns(work) and self.may_commit(work)
+        return self._stuck_reason is None and self._owns_partitions(work) and self.may_commit(work)
 
     def begin(self, work: Work) -> bool:
         """Notes that a handler is called, unless it must not be."""
@@ -465,7 +467,7 @@ class InFlight:
     def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
         """Notes that user code begins to run for these messages. Returns False if it must not: no timeout would follow, or
         one more thread might get stuck."""
-        if self.phase is Phase.HALTED or self._jam is not None:
+        if self.phase is Phase.HALTED or self._stuck_reason is not None:
             return False
         work.culprits = culprits
         work.deadline_s = deadline_s
@@ -477,16 +479,16 @@ class InFlight:
         return not work.taken
 
     def may_commit(self, work: Work) -> bool:
-        """The second fence."""
-        return self.refusal(work) is None
+        """The second fence. Returns whether the work may be committed."""
+        return self.reason_not_to_commit(work) is None
 
-    def refusal(self, work: Work) -> str | None:
+    def reason_not_to_commit(self, work: Work) -> str | None:
         """Returns why the work must not be committed, or None if it may be."""
         if work.taken:
             return "a handler has run longer than timeout_s"
         if self.phase is Phase.HALTED:
             return "the process stops, and stop_timeout_s is over"
-        if work.void is not None or (work.begun and work.names) or self._owns(work):
+        if work.void is not None or (work.begun and work.names) or self._owns_partitions(work):
             return work.void
         if work.begun:
             return "its partition was taken away, and a message of its transaction has no inbox row"
@@ -500,187 +502,193 @@ class InFlight:
     def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
         """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
         acknowledged; the other records run again."""
-        thread = self._threads[work.thread]
-        self._vacate(work)
-        if self._demand is not None and work.lease is None:
-            self._demand.ran(len(done), thread.began_s, now_s)
-        self._width.ran(len(work.items), thread.began_s, now_s, cpu_s)
+        thread = self._slots[work.thread]
+        self._vacate_slot(work)
+        if self._prefetch is not None and work.lease is None:
+            self._prefetch.note_batch(len(done), thread.began_s, now_s)
+        self._concurrency.note_batch(len(work.items), thread.began_s, now_s, cpu_s)
         if self._bands is not None:
-            self._bands.ran(work, thread.began_s, now_s)
-        self._dispatcher.release(work, done)
-        self.news = self.news or (self._demand is not None and not self._dispatcher.waiting)  # there is room again
+            self._bands.note_work_time(work, thread.began_s, now_s)
+        self._dispatcher.unlock_keys(work, done)
+        self.has_news = self.has_news or (self._prefetch is not None and not self._dispatcher.waiting)  # there is room again
         self._settled += done
-        self._markers += _markers_of([work])
-        if not self._owns(work):
+        self._markers_to_void += _markers_of([work])
+        if not self._owns_partitions(work):
             self._dispatcher.unclaim_here(work.names)
             if len(done) < len(work.items):
-                self._drop_foreign()
+                self._drop_revoked_records()
         if work.lease is not None:
             self._end_lease(work.lease)
-        if self._has_waiting() and self._first_free() != work.thread:  # else it is about to ask
-            self._offer()
+        if self._has_waiting_work() and self._choose_free_slot() != work.thread:  # else it is about to ask
+            self._wake_threads_if_needed()
 
-    def _vacate(self, work: Work) -> None:
-        thread = self._working.pop(work.thread)
-        self._quick.pop(work.thread, None)
+    def _vacate_slot(self, work: Work) -> None:
+        thread = self._working_slots.pop(work.thread)
+        self._quick_slots.pop(work.thread, None)
         assert thread.work is work
         thread.work = None
-        heapq.heappush(self._vacant, work.thread)
+        heapq.heappush(self._vacant_slots, work.thread)
 
-    def wait_for_connection(self, work: Work, now_s: float) -> None:
+    def begin_connection_wait(self, work: Work, now_s: float) -> None:
         work.waits_since_s = now_s
 
-    def got_connection(self, work: Work, now_s: float) -> None:
-        """Ends ``wait_for_connection``, with or without one, and gives the work its time back."""
+    def end_connection_wait(self, work: Work, now_s: float) -> None:
+        """Ends the wait for a connection, with or without one, and gives the work its time back."""
         since_s, work.waits_since_s = work.waits_since_s, None
-        thread = self._working.get(work.thread)
+        thread = self._working_slots.get(work.thread)
         if since_s is not None and thread is not None and thread.work is work:
             work.deadline_s += now_s - since_s
             thread.began_s += now_s - since_s
             thread.seen = work.deadline_s, now_s
 
-    def is_in_vain(self, work: Work) -> bool:
+    def should_give_back(self, work: Work) -> bool:
         """Returns whether work that has written and run nothing should be given back, and not wait for a connection."""
         is_untouched = not work.begun and (work.transaction is None or work.transaction.marker_id is None)
-        is_kept = self._acknowledged_first and bool(work.items)  # no other member would get them
-        return is_untouched and not is_kept and (self.phase is not Phase.RUNNING or not self.may_begin(work))
+        is_acknowledged = self._acknowledged_first and bool(work.items)  # no other member would get them
+        return is_untouched and not is_acknowledged and (self.phase is not Phase.RUNNING or not self.may_begin(work))
 
-    def connected(self, index: int, session: Session | None) -> None:
-        """Notes the session of the connection that a place has got, or None if it has none."""
-        self._threads[index].session = session
+    def note_session(self, index: int, session: Session | None) -> None:
+        """Notes the session of the connection that a slot has got, or None if it has none."""
+        self._slots[index].session = session
 
-    def reached(self, work: Work, server: str, first: str | None = None) -> None:
+    def note_server(self, work: Work, server: str, first: str | None = None) -> None:
         """Notes the server of the new connection for ``work``. Another one than before may lack the latest commits, so what was
-        read behind these must not run ahead of them: the messages of a leased key, and with ``goes_back`` all records.
-        ``first`` is the server that another consumer of the process has reached first."""
+        read behind these must not run ahead of them: the messages of a leased key, and with ``positions_in_database`` all
+        records. ``first`` is the server that another consumer of the process has reached first."""
         self._server = self._server or first
-        thread = self._threads[work.thread]
+        thread = self._slots[work.thread]
         has_read = work.lease is not None and work.transaction is not None and work.transaction.deliveries
         if thread.server not in (None, server) and has_read:
             work.void = _FAILED_OVER
-        if self._server not in (None, server) and self._goes_back:
-            for one in self.unsettled():
+        if self._server not in (None, server) and self._positions_in_database:
+            for one in self.unsettled_work():
                 if one.items:
                     one.void = _FAILED_OVER
-            self.expire()
-            self._must_go_back = True
+            self.revoke()
+            self._must_rejoin = True
         self._server = thread.server = server
 
-    def calling(self, work: Work, effect: EffectKey, on: bool) -> None:
+    def note_effect_call(self, work: Work, effect: EffectKey, on: bool) -> None:
         """Notes that a call of ``ctx.once`` begins or ends."""
         if on:
             work.effects.add(effect)
         else:
             work.effects.discard(effect)
 
-    def stalled(self, work: Work, stall: Stall) -> None:
+    def note_stall(self, work: Work, stall: Stall) -> None:
         work.stall = stall
 
     def _end_lease(self, lease: Lease) -> None:
         if self._leases.get(lease.key) is lease:  # else the key was leased again since the thread's COMMIT
             del self._leases[lease.key]
 
-    def _owns(self, work: Work) -> bool:
+    def _owns_partitions(self, work: Work) -> bool:
         return self._acknowledged_first or self._owned.items() >= work.assignments
 
-    def _disown(self) -> None:
-        """Lets go of partitions that were taken away. Their begun runs claim their messages, since a partition can return."""
-        self._drop_foreign()
-        for work in self.unsettled():
-            if not self._owns(work):
+    def _release_revoked_partitions(self) -> None:
+        """Releases the partitions that were taken away. Their begun runs claim their messages, since a partition can return."""
+        self._drop_revoked_records()
+        for work in self.unsettled_work():
+            if not self._owns_partitions(work):
                 self._dispatcher.claim_here(work.names)
 
-    def _drop_foreign(self) -> None:
+    def _drop_revoked_records(self) -> None:
         """Drops the waiting records whose partition was taken away."""
         if not self._acknowledged_first:
             self._dispatcher.drop(lambda item: self._owned.get(item.partition) != item.assignment)
 
-    def _first_free(self) -> int | None:
-        """Returns the place that may begin work: the first free one, so that a light load needs one thread. None may if an
+    def _choose_free_slot(self) -> int | None:
+        """Returns the slot that may begin work: the first free one, so that a light load needs one thread. None may if an
         earlier one works alone or will soon have done all, since fewer transactions cost less. A slow one does not count."""
-        if not self._vacant:
+        if not self._vacant_slots:
             return None
-        first = self._vacant[0]
-        width = self._width
+        first = self._vacant_slots[0]
+        concurrency = self._concurrency
         waiting = self._dispatcher.waiting
-        may_be_soon = not self._dispatcher.leases and width.soon_done(waiting)
-        if first and (width.alone or may_be_soon):
-            for index, thread in self._quick.items():
+        may_be_soon = not self._dispatcher.leases and concurrency.is_soon_done(waiting)
+        if first and (concurrency.is_single_threaded or may_be_soon):
+            for index, thread in self._quick_slots.items():
                 is_ahead = index < first
-                if is_ahead and thread.work is not None and (width.alone or width.soon_done(len(thread.work.items) + waiting)):
+                if (
+                    is_ahead
+                    and thread.work is not None
+                    and (concurrency.is_single_threaded or concurrency.is_soon_done(len(thread.work.items) + waiting))
+                ):
                     return None
         return first
 
-    def _has_waiting(self) -> bool:
+    def _has_waiting_work(self) -> bool:
         return bool(self._dispatcher.waiting or self._dispatcher.leases)
 
-    def _offer(self) -> None:
+    def _wake_threads_if_needed(self) -> None:
         """Wakes the threads if one of them may have something to do."""
-        if self._has_waiting() and self._first_free() is not None:
-            self.news = True
+        if self._has_waiting_work() and self._choose_free_slot() is not None:
+            self.has_news = True
 
-    # The host's threads: pulse and chores
+    # The host's threads: heartbeat and maintenance
 
-    def unchecked(self) -> int | None:
-        """Returns the assignment whose messages wait for ``checked``, or None."""
+    def unchecked_assignment(self) -> int | None:
+        """Returns the assignment whose messages wait for ``mark_checked``, or None."""
         assignment = self._assignment
-        return assignment if assignment != self._checked else None
+        return assignment if assignment != self._checked_assignment else None
 
-    def checked(self, assignment: int) -> None:
+    def mark_checked(self, assignment: int) -> None:
         """Lets the messages of this assignment run. The start markers of other workers must have been read after it."""
-        self._checked = assignment
-        self.news = True
+        self._checked_assignment = assignment
+        self.has_news = True
 
-    def claimed(self, names: Set[Name]) -> None:
+    def set_claims_of_others(self, names: Set[Name]) -> None:
         """Notes which messages other workers are running now. Records that were held back for any other message go on."""
         self._dispatcher.claim_elsewhere(names)
-        self._offer()
+        self._wake_threads_if_needed()
 
-    def waits_for_others(self) -> bool:
-        """Returns whether a record is held back until ``claimed`` leaves its message out."""
-        return self._dispatcher.waits_for_others()
+    def waits_for_other_workers(self) -> bool:
+        """Returns whether a record is held back until ``set_claims_of_others`` leaves its message out."""
+        return self._dispatcher.waits_for_other_workers()
 
-    def stays_behind(self) -> bool:
+    def has_lasting_backlog(self) -> bool:
         """Returns whether records have waited for a thread all the time since the last call. The backlog of slow handlers
-        waits in its queue, so there it counts that no thread is free, unless ``room`` asks between retries and gets nothing."""
-        was, self._behind = self._behind, self._dispatcher.waiting > 0
-        is_busy = not self._idle() and (len(self) > 0 or not self._dispatcher.leases)
-        return (was and self._behind) or (self._demand is not None and is_busy)
+        waits in its queue, so there it counts that no thread is free, unless ``count_records_to_fetch`` asks between retries
+        and gets nothing."""
+        was, self._has_backlog = self._has_backlog, self._dispatcher.waiting > 0
+        is_busy = not self._count_idle_slots() and (len(self) > 0 or not self._dispatcher.leases)
+        return (was and self._has_backlog) or (self._prefetch is not None and is_busy)
 
-    def room_for_keys(self) -> int:
+    def count_keys_to_lease(self) -> int:
         """Returns how many more keys may be leased now."""
-        closed = self.phase is not Phase.RUNNING or self._jam is not None or "operator" in self._pauses
-        return 0 if closed else max(_LEASES_MAX, len(self._threads)) - len(self._leases)
+        closed = self.phase is not Phase.RUNNING or self._stuck_reason is not None or "operator" in self._pauses
+        return 0 if closed else max(_LEASES_MAX, len(self._slots)) - len(self._leases)
 
     def take_in_key(self, lease: Lease) -> None:
         """Queues a leased key whose retry is due."""
-        if self._jam is not None:  # it began after ``room_for_keys``; the lease runs out, like those that ``jam`` ends
+        # It began after ``count_keys_to_lease``; the lease expires, like those that ``set_stuck`` ends.
+        if self._stuck_reason is not None:
             return
         self._leases[lease.key] = lease
         self._dispatcher.leases.append(lease)
-        self._offer()
+        self._wake_threads_if_needed()
 
-    def take_abandoned(self) -> list[Session]:
+    def take_abandoned_sessions(self) -> list[Session]:
         """Returns the sessions of threads whose work was taken, each once."""
-        taken, self._abandoned = self._abandoned, []
+        taken, self._abandoned_sessions = self._abandoned_sessions, []
         return taken
 
-    def take_markers(self) -> list[int]:
+    def take_markers_to_void(self) -> list[int]:
         """Returns the start markers that ended work could not delete, each once; after ``halt`` also those of unsettled work.
         They must be voided, or their messages would be crash suspects."""
-        taken, self._markers = self._markers, []
-        return taken + _markers_of(self.unsettled() if self.phase is Phase.HALTED else ())
+        taken, self._markers_to_void = self._markers_to_void, []
+        return taken + _markers_of(self.unsettled_work() if self.phase is Phase.HALTED else ())
 
     def session_of(self, work: Work) -> Session | None:
-        return self._threads[work.thread].session
+        return self._slots[work.thread].session
 
     def duties(self) -> Duties:
-        works = self.unsettled()
+        works = self.unsettled_work()
         return Duties(
-            sessions=tuple(thread.session for thread in self._threads if thread.session is not None),
+            sessions=tuple(thread.session for thread in self._slots if thread.session is not None),
             leases=tuple(self._leases.values()),
             effects=tuple(effect for work in works for effect in work.effects),
-            stalls=tuple(filter(None, (self._jam, *(work.stall for work in works)))),
+            stalls=tuple(filter(None, (self._stuck_reason, *(work.stall for work in works)))),
         )
 
 

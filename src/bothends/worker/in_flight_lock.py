@@ -11,16 +11,16 @@ from bothends.handling.transactions.delivery import Delivery
 from bothends.worker.in_flight import InFlight
 from bothends.worker.work import Work
 
-__all__ = ["Monitor"]
+__all__ = ["InFlightLock"]
 
 T = TypeVar("T")
 
 
-class Monitor:
-    """``with monitor as in_flight:`` makes a block of calls atomic. The block must not wait, do I/O or run user code."""
+class InFlightLock:
+    """``with in_flight_lock as in_flight:`` makes a block of calls atomic. The block must not wait, do I/O or run user code."""
 
     def __init__(self, in_flight: InFlight) -> None:
-        self.call: Callable[[InFlight], None] | None = None
+        self.on_news: Callable[[InFlight], None] | None = None
         """Is called under the lock whenever there is news. It must not wait."""
         self._in_flight = in_flight
         self._lock = threading.Lock()
@@ -32,16 +32,16 @@ class Monitor:
 
     def __exit__(self, *_: object) -> None:
         try:
-            self._pass_on_news()
+            self._notify_waiters()
         finally:
             self._lock.release()
 
-    def _pass_on_news(self) -> None:
-        if self._in_flight.news:
-            self._in_flight.news = False
+    def _notify_waiters(self) -> None:
+        if self._in_flight.has_news:
+            self._in_flight.has_news = False
             self._changed.notify_all()
-            if self.call is not None:
-                self.call(self._in_flight)
+            if self.on_news is not None:
+                self.on_news(self._in_flight)
 
     # These three are called for each message, and a block costs twice as much.
 
@@ -67,5 +67,5 @@ class Monitor:
                 if left_s is not None and left_s <= 0:
                     break
                 self._changed.wait(left_s)
-            self._pass_on_news()
+            self._notify_waiters()
             return answer

@@ -12,10 +12,10 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.worker.moved_handlers import declared_as
 
-__all__ = ["Handovers"]
+__all__ = ["InheritedHandlers"]
 
 
-class Handovers:
+class InheritedHandlers:
     """``others`` are the rows of the service's other consumers, and ``functions`` this one's handlers by type."""
 
     def __init__(
@@ -26,22 +26,22 @@ class Handovers:
         self._prefix = prefix
         self._others = others
         self._functions = functions
-        self._found: tuple[dict[str, float], dict[str, float]] | None = None
+        self._previous_owners: tuple[dict[str, float], dict[str, float]] | None = None
         """By type: when a consumer that had it was forgotten, and the seconds since one that has given it up last had it."""
 
-    def until(self, type_: str, now_s: float, *, is_new: bool) -> Steps[float]:
+    def handled_elsewhere_until(self, type_: str, now_s: float, *, is_new: bool) -> Steps[float]:
         """Inside, under the lock of the registration. Returns up to when the handler may have run in another consumer.
 
         For a new handler that is now: the other's workers may still run, or have been killed before they reported."""
-        if self._found is None:
-            self._found = (yield from answered.retired(self._admin)), (yield from self._given_up())
-        retired, ages_s = self._found
+        if self._previous_owners is None:
+            self._previous_owners = (yield from answered.retired(self._admin)), (yield from self._find_given_up_handlers())
+        retired, ages_s = self._previous_owners
         if type_ not in ages_s:
             return retired.get(type_, NEVER)
         return now_s if is_new else max(now_s - ages_s[type_], retired.get(type_, NEVER))
 
-    def _given_up(self) -> Steps[dict[str, float]]:
-        """Also ends the other consumers' stretches, since this release may start no worker of theirs."""
+    def _find_given_up_handlers(self) -> Steps[dict[str, float]]:
+        """Also ends the other consumers' handler periods, since this release may start no worker of theirs."""
         found: dict[str, float] = {}
         for other in self._others:
             today = {
@@ -59,10 +59,10 @@ class Handovers:
             for type_ in left | replaced if other.handled else ():
                 found[type_] = min(ages_s[type_], found.get(type_, ages_s[type_]))
             if left:
-                yield from self._end(other.id, left)
+                yield from self._end_periods(other.id, left)
         return found
 
-    def _end(self, consumer: int, types: set[str]) -> Steps[None]:
+    def _end_periods(self, consumer: int, types: set[str]) -> Steps[None]:
         record = yield from answered.answered(self._admin, consumer)
         for topic, reading in record.topics.items():
             if (ended := record.without(topic, types)) != reading:

@@ -20,35 +20,35 @@ __all__ = ["LongCalls"]
 _UNSURE_MAX = 10_000
 _log = logs.get("worker")
 
-_Place = tuple[str, int, Session | None]
+_NoteKey = tuple[str, int, Session | None]
 """The first fields of a ``Note``."""
 
 
 class LongCalls:
-    """Belongs to the pulse thread."""
+    """Belongs to the heartbeat thread."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._stored: dict[_Place, OpenCall | None] = {}
+        self._stored: dict[_NoteKey, OpenCall | None] = {}
         """None where it is unsure what is stored."""
         self._has_warned = False
 
-    def store(self, workers: Sequence[SharedState], connection: Connection) -> None:
-        """Stores what has changed since the last call. What fails is tried again with the next, and holds up no heartbeat."""
-        now = _long_calls(workers)
-        changed = [place for place in self._stored if place not in now]
-        changed += [place for place, call in now.items() if self._stored.get(place) is not call]
+    def store_changes(self, workers: Sequence[SharedState], connection: Connection) -> None:
+        """Stores what has changed since the last call. What fails is tried again with the next, and delays no heartbeat."""
+        now = _find_long_calls(workers)
+        changed = [key for key in self._stored if key not in now]
+        changed += [key for key, call in now.items() if self._stored.get(key) is not call]
         if not changed:
             return
         self._stored |= dict.fromkeys(changed[: max(0, _UNSURE_MAX - len(self._stored))])
         try:
-            if run(self._store.running.note([_note(place, now.get(place)) for place in changed]), connection):
+            if run(self._store.running.note([_build_note(key, now.get(key)) for key in changed]), connection):
                 self._stored = dict(now)
         except Exception as error:
             connection.rollback()
-            self._report(error)
+            self._log_failure(error)
 
-    def _report(self, error: Exception) -> None:
+    def _log_failure(self, error: Exception) -> None:
         """An outage is reported by the next heartbeat."""
         if self._has_warned or fault_of(error) in (StoreFault.CONTENTION, StoreFault.UNAVAILABLE):
             _log.debug("long_run_not_noted", error=error)
@@ -57,16 +57,16 @@ class LongCalls:
             _log.warning("long_run_not_noted", error=error, effect="`bothends running` names only its batch")
 
 
-def _note(place: _Place, call: OpenCall | None) -> Note:
-    return Note(*place, None if call is None else call_of(call.deliveries, call.began_s - call.marked_s))
+def _build_note(key: _NoteKey, call: OpenCall | None) -> Note:
+    return Note(*key, None if call is None else call_of(call.deliveries, call.began_s - call.marked_s))
 
 
-def _long_calls(workers: Sequence[SharedState]) -> dict[_Place, OpenCall]:
+def _find_long_calls(workers: Sequence[SharedState]) -> dict[_NoteKey, OpenCall]:
     found = {}
     for worker in workers:
         long_before_s = worker.config.batch_sizer.clock() - LONG_S
-        with worker.monitor as in_flight:
-            for work in in_flight.unsettled():
+        with worker.in_flight_lock as in_flight:
+            for work in in_flight.unsettled_work():
                 call = None if work.transaction is None else work.transaction.open_call
                 if call is not None and call.began_s <= long_before_s:
                     found[worker.config.worker, call.run, in_flight.session_of(work)] = call

@@ -1,7 +1,8 @@
-"""Lists the regular duties of one consumer in the database. The chores thread (``maintenance_thread.py``) does them.
+"""Maintenance: the regular duties of one consumer in the database. ``maintenance_thread.py`` does them.
 
-They read the start markers of dead workers after each assignment, lease keys whose retry is due, and report counts. While the
-consumer is idle, none of them may send a statement: what must be asked regularly is asked for all consumers, by ``Chores``.
+A *round* does each duty once. The duties read the start markers of dead workers after each assignment, lease keys whose retry
+is due, and report counts. While the consumer is idle, none of them may send a statement: what must be asked regularly is asked
+for all consumers, by ``MaintenanceThread``.
 """
 
 from __future__ import annotations
@@ -33,11 +34,11 @@ from bothends.telemetry import logs, outages
 from bothends.worker.application_identity import application_of
 from bothends.worker.claims import Claims
 from bothends.worker.connection_waits import ConnectionWaits
-from bothends.worker.gap_patience import Patience
+from bothends.worker.gap_patience import GapPatience
 from bothends.worker.shared_state import SharedState
-from bothends.worker.stall_detector import TroubleReport
+from bothends.worker.stall_detector import StallDetector
 
-__all__ = ["Maintenance", "pause_until_look_s", "process_name"]
+__all__ = ["Maintenance", "poll_interval_s", "process_name"]
 
 T = TypeVar("T")
 
@@ -59,8 +60,8 @@ _LOCKED_S, _LOCKED_REST_S = 5.0, 2.0
 _log = logs.get("worker")
 
 
-def pause_until_look_s(lease_s: float, *, failed: bool) -> float:
-    """Returns the seconds between two looks at all consumers."""
+def poll_interval_s(lease_s: float, *, failed: bool) -> float:
+    """Returns the seconds between two polls of all consumers."""
     return min(_OUTAGE_S, lease_s / 8) if failed else min(max(_REPORT_S, _BUSY_S), lease_s / 4)
 
 
@@ -70,90 +71,96 @@ def process_name() -> str:
 
 
 class Maintenance:
-    """``room`` limits the parked messages. Only the chores thread uses methods and fields, unless they say otherwise."""
+    """``room`` limits the parked messages. Only the maintenance thread uses methods and fields, unless they say otherwise."""
 
     def __init__(self, shared: SharedState, room: Room) -> None:
         self.shared = self._shared = shared
         self._config = shared.config
-        self._monitor = shared.monitor
+        self._in_flight_lock = shared.in_flight_lock
         self._inbox = shared.config.store.inbox
         self.number = shared.config.number
-        self._room, self.application = room, application_of(shared.config.consumer)
-        self._connection: Connection  # set in ``round``
+        self._parking_limit = room
+        self.application = application_of(shared.config.consumer)
+        self._connection: Connection  # set in ``perform_duties``
         self.error: Exception | None = None
         """Why the worker must stop. The poll thread reads it."""
-        self.leaves = False
-        """Set by the poll thread, which then waits for ``left``."""
-        self.left = threading.Event()
+        self.is_leaving = False
+        """Set by the poll thread, which then waits for ``has_left``."""
+        self.has_left = threading.Event()
         self.has_ended = False
         self.due_at = 0.0
-        self.troubles = TroubleReport(shared)
-        self._patience, self._waits = Patience(shared), ConnectionWaits(shared)
+        self.stall_detector = StallDetector(shared)
+        self._gap_patience = GapPatience(shared)
+        self._connection_waits = ConnectionWaits(shared)
         self._claims = Claims(shared)
-        self._news: News | None = None
-        """None before the first look."""
+        self._last_poll_result: News | None = None
+        """None before the first poll."""
         self._is_cut_off = False
-        self._rest_until = self._lease_at = self._stall_at = self._measure_at = self._newer_at = self._stored_at = 0.0
+        self._backoff_until = self._lease_at = self._report_stalls_at = self._measure_at = self._retry_too_new_at = (
+            self._counts_stored_at
+        ) = 0.0
         self.applications: list[str] = []
-        self._owes_application = True
+        self._must_record_application = True
         self.owes_report = False
         self._processed = 0
-        """Not yet reported."""
-        self._unstored: Counter[str] = Counter()
-        self._markers: list[int] = []
-        self._abandoned: list[Session] = []
-        self._busy = self._unmeasured = True
-        self._full = False
+        """The processed messages that are not yet reported."""
+        self._unstored_counts: Counter[str] = Counter()
+        self._markers_to_void: list[int] = []
+        self._abandoned_sessions: list[Session] = []
+        self._has_retry_work = self._must_measure_parked = True
+        self._is_parking_full = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
         """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
         thread writes it."""
-        self._noted: Mapping[str, str] = {}
+        self._recorded_topic_ids: Mapping[str, str] = {}
 
-    def joined(self, broker: str, topic_ids: Mapping[str, str]) -> None:
+    def note_joined(self, broker: str, topic_ids: Mapping[str, str]) -> None:
         """Notes that this worker is a member of the consumer group. ``topic_ids`` are the broker's ids of the topics that
         it reads. The poll thread calls it."""
         self._membership = broker, topic_ids
 
-    # What the looks at all consumers bring
+    # Results of the poll of all consumers
 
-    def hear(self, news: News | None) -> bool:
-        """Returns whether messages were handled since the last look. Without ``news`` the consumer's row is gone, and its own
+    def apply_poll_result(self, news: News | None) -> bool:
+        """Returns whether messages were handled since the last poll. Without ``news`` the consumer's row is gone, and its own
         report fails."""
         now = time.monotonic()
-        moved = self._take_counts()
+        moved = self._collect_outcome_counts()
         self._is_cut_off = False
         self.due_at = now
         if news is None:
             self.owes_report = True
             return moved
         unseen = self._membership is not None and abs(news.unseen_s) > self._config.store.hosts.seen_every_s
-        self._news, self.owes_report = news, unseen or self._processed > 0
+        self._last_poll_result = news
+        self.owes_report = unseen or self._processed > 0
         self._lease_at = math.inf if news.due_s is None else now + news.due_s
-        with self._monitor as in_flight:
+        with self._in_flight_lock as in_flight:
             in_flight.pause("operator", news.paused)
         return moved
 
-    def cut_off(self, error: Exception, misfit: ConfigError | None) -> None:
-        """Notes that the look has failed. Until one succeeds, the rounds only try to tell so."""
+    def note_poll_failed(self, error: Exception, misfit: ConfigError | None) -> None:
+        """Notes that the poll of all consumers has failed. Until one succeeds, the rounds only try to tell so."""
         self._is_cut_off = True
         self.due_at = time.monotonic()
-        self._tell(error, misfit)
+        self._report_failure(error, misfit)
 
-    def report(self) -> Report | None:
+    def pending_report(self) -> Report | None:
         """Returns a report that is owed, or will be soon: so those of idle consumers come to be written together."""
         joined = self._membership is not None
         half_s = self._config.store.hosts.seen_every_s / 2
-        is_soon = joined and self._news is not None and self._news.unseen_s > half_s
+        is_soon = joined and self._last_poll_result is not None and self._last_poll_result.unseen_s > half_s
         return Report(self.number, self._processed, joined) if self.owes_report or is_soon else None
 
-    def reported(self) -> None:
+    def mark_reported(self) -> None:
         self._processed = 0
         self.owes_report = False
 
     def compare_applications(self, found: list[str]) -> None:
-        """Warns if another application has workers of this consumer: a copied service that kept its name takes events away."""
-        self._owes_application = self.application not in found
-        if self._owes_application:
+        """Warns if another application has workers of this consumer: a copied service with an unchanged name takes events
+        away."""
+        self._must_record_application = self.application not in found
+        if self._must_record_application:
             return
         if self._config.consumer.fed_by_service:
             found = one_of_each_name(found)
@@ -170,102 +177,104 @@ class Maintenance:
     # Rounds
 
     def is_due(self, now: float) -> bool:
-        return self.leaves or now >= self.due_at or (self._shared.wake.is_set() and now >= self._rest_until)
+        return self.is_leaving or now >= self.due_at or (self._shared.wake.is_set() and now >= self._backoff_until)
 
-    def round(self, connection: Connection) -> Iterator[bool]:
-        """Does one duty with each step."""
+    def perform_duties(self, connection: Connection) -> Iterator[bool]:
+        """Does one round, with one duty for each step."""
         self._connection = connection
-        if self.leaves:
-            self._end()
+        if self.is_leaving:
+            self._clean_up_at_stop()
             return
         pause_s = min(_IDLE_S, self._config.lease_s / 8)
-        if time.monotonic() < self._rest_until:
-            self.due_at = self._rest_until
+        if time.monotonic() < self._backoff_until:
+            self.due_at = self._backoff_until
             return
         if self._shared.wake.is_set():
             self._shared.wake.clear()
-            self._busy = self._unmeasured = True
+            self._has_retry_work = self._must_measure_parked = True
         try:
-            for duty in self._duties():
+            for duty in self._list_duties():
                 duty()
                 yield True
         except Exception as error:
             connection.rollback()
-            self._busy = True  # so the next round succeeds only if it can lease
-            self.due_at = self._rest_until = time.monotonic() + self._failed(error)
+            self._has_retry_work = True  # so the next round succeeds only if it can lease
+            self.due_at = self._backoff_until = time.monotonic() + self._handle_duty_failure(error)
         else:
             now = time.monotonic()
             self.due_at = now + pause_s
             if not self._is_cut_off:
-                self.troubles.duties_done()
-                outages.back(self._config.store.url, self.troubles.user)
-                self.due_at = min(self.due_at, max(now + _BUSY_S, 0.0 if self._busy else self._lease_at))
+                self.stall_detector.note_duties_done()
+                outages.back(self._config.store.url, self.stall_detector.outage_reporter)
+                self.due_at = min(self.due_at, max(now + _BUSY_S, 0.0 if self._has_retry_work else self._lease_at))
 
-    def _duties(self) -> Iterator[Callable[[], None]]:
-        yield self._end_abandoned
+    def _list_duties(self) -> Iterator[Callable[[], None]]:
+        yield self._end_abandoned_sessions
         for duty in (
             self._report_trouble,  # first, so that it can tell of a later duty that fails each time
-            self._note_topics,
-            self._read_markers,
-            self._lapse,
-            self._report,
+            self._record_topic_ids,
+            self._read_start_markers,
+            self._end_overdue_isolation,
+            self._report_progress,
             self._record_application,
             self._report_stalls,
-            self._report_waits,
-            self._try_newer,
-            self._lease,
-            self._measure,
-            self._void,
+            self._report_waits_and_deadlocks,
+            self._retry_too_new_events,
+            self._lease_due_keys,
+            self._pause_if_too_much_parked,
+            self._void_start_markers,
         ):
             yield duty
             if self._is_cut_off:
                 return
 
-    def _end(self) -> None:
+    def _clean_up_at_stop(self) -> None:
         try:
-            self._void()
-            self._take_counts()
+            self._void_start_markers()
+            self._collect_outcome_counts()
             self.owes_report = True
-            self._report()
+            self._report_progress()
             if self.applications:
-                self._change(self._inbox.leaves(self.number, self.application, process_name()))
-            self._change(self.troubles.end())
-            self._give_up_keys()
+                self._execute_in_transaction(self._inbox.leaves(self.number, self.application, process_name()))
+            self._execute_in_transaction(self.stall_detector.clear_at_stop())
+            self._release_waiting_leases()
         except Exception as error:
             self._connection.rollback()
             _log.debug("last_round_failed", error=error)
         self.has_ended = True
 
-    def _give_up_keys(self) -> None:
+    def _release_waiting_leases(self) -> None:
         """Lets other workers have the retries that no thread has begun, before their leases end."""
-        with self._monitor as in_flight:
-            running = [work.lease for work in in_flight.unsettled()]
+        with self._in_flight_lock as in_flight:
+            running = [work.lease for work in in_flight.unsettled_work()]
             waiting = [lease for lease in in_flight.duties().leases if lease not in running]
         for lease in waiting:
-            self._change(self._inbox.give_up(self.number, lease))
+            self._execute_in_transaction(self._inbox.give_up(self.number, lease))
 
-    def _failed(self, error: Exception) -> float:
-        """Returns the seconds until the next round."""
+    def _handle_duty_failure(self, error: Exception) -> float:
+        """Reports the error. Returns the seconds until the next round."""
         store = self._config.store
-        lasts_s = self.troubles.duty_failed(error) if store.dialect.many_writers and not self._is_cut_off else 0.0
+        lasts_s = self.stall_detector.note_duty_failed(error) if store.dialect.many_writers and not self._is_cut_off else 0.0
         is_locked = store.dialect.many_writers and fault_of(error) is StoreFault.CONTENTION
         if not is_locked or lasts_s >= _LOCKED_S:
-            self._tell(error, None if self._is_cut_off else schema.misfit(store, error, self._shared.host.connect_briefly))
+            self._report_failure(
+                error, None if self._is_cut_off else schema.misfit(store, error, self._shared.host.connect_briefly)
+            )
         return _LOCKED_REST_S if is_locked and lasts_s else min(_OUTAGE_S, self._config.lease_s / 8)
 
-    def _tell(self, error: Exception, misfit: ConfigError | None) -> None:
-        self.troubles.excuse()
+    def _report_failure(self, error: Exception, misfit: ConfigError | None) -> None:
+        self.stall_detector.reset_stall_timer()
         if misfit is not None:
             self.error = misfit
         else:
-            outages.lost(self._config.store.url, self.troubles.user, error, refused=is_refusal(error))
+            outages.lost(self._config.store.url, self.stall_detector.outage_reporter, error, refused=is_refusal(error))
 
-    def _ask(self, steps: Steps[T]) -> T:
-        """For steps that wait for no locked row."""
+    def _execute_without_transaction(self, steps: Steps[T]) -> T:
+        """Is for steps that wait for no locked row."""
         return run(steps, self._connection)
 
-    def _change(self, steps: Steps[T]) -> T:
-        """For the others. They run in a transaction, since that gives way to a lock: all consumers wait meanwhile."""
+    def _execute_in_transaction(self, steps: Steps[T]) -> T:
+        """Is for steps that may wait for a locked row. A transaction gives way to a lock: all consumers wait meanwhile."""
         connection = self._connection
 
         def execute(statement: Sql) -> Result:
@@ -280,67 +289,70 @@ class Maintenance:
 
     # Duties
 
-    def _end_abandoned(self) -> None:
+    def _end_abandoned_sessions(self) -> None:
         """Ends the sessions of abandoned threads. Their successors do so too, but may get no connection until then: at the
         server's limit, or in a locked database in memory."""
-        with self._monitor as in_flight:
-            self._abandoned += in_flight.take_abandoned()
-        while self._abandoned:
-            self._ask(self._config.store.sessions.end(self._abandoned[-1]))
-            self._abandoned.pop()
+        with self._in_flight_lock as in_flight:
+            self._abandoned_sessions += in_flight.take_abandoned_sessions()
+        while self._abandoned_sessions:
+            self._execute_without_transaction(self._config.store.sessions.end(self._abandoned_sessions[-1]))
+            self._abandoned_sessions.pop()
 
-    def _read_markers(self) -> None:
-        if self._claims.is_due() and self._ask(self._claims.look()):
-            self._newer_at = 0.0
+    def _read_start_markers(self) -> None:
+        if self._claims.is_due() and self._execute_without_transaction(self._claims.read_markers()):
+            self._retry_too_new_at = 0.0
 
-    def _lapse(self) -> None:
+    def _end_overdue_isolation(self) -> None:
         """Lets others run beside a slow suspect. Its start marker must say so first, or their crash would be charged to it.
-        On SQLite that has to wait while the suspect's transaction holds the file."""
-        lapsing = self._shared.isolation.due(self._shared)
-        if lapsing is not None and self._ask(self._inbox.mark_lapses(lapsing.lapse.run, lapsing.lapse.lapses, alone=False)):
-            self._shared.isolation.lapse(lapsing)
+        On SQLite that has to wait while the suspect's transaction locks the file."""
+        lapsing = self._shared.isolation.find_due_lapse(self._shared)
+        if lapsing is not None and self._execute_without_transaction(
+            self._inbox.mark_lapses(lapsing.lapse.run, lapsing.lapse.lapses, alone=False)
+        ):
+            self._shared.isolation.apply_lapse(lapsing)
 
-    def _void(self) -> None:
-        with self._monitor as in_flight:
-            self._markers += in_flight.take_markers()
-        if self._markers:
-            self._change(self._inbox.void(self._config.worker, self._markers))
-            self._markers = []
+    def _void_start_markers(self) -> None:
+        with self._in_flight_lock as in_flight:
+            self._markers_to_void += in_flight.take_markers_to_void()
+        if self._markers_to_void:
+            self._execute_in_transaction(self._inbox.void(self._config.worker, self._markers_to_void))
+            self._markers_to_void = []
 
     def _report_stalls(self) -> None:
         """Records errors that make neither a retry nor a dead letter, and so would show nowhere in the database."""
-        with self._monitor as in_flight:
-            now, stalls = time.monotonic(), in_flight.duties().stalls
+        with self._in_flight_lock as in_flight:
+            now = time.monotonic()
+            stalls = in_flight.duties().stalls
         errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
-        if errors and now >= self._stall_at:
-            self._stall_at = now + _STALL_S
-            self._change(self._inbox.saw(self.number, "stall", errors))
+        if errors and now >= self._report_stalls_at:
+            self._report_stalls_at = now + _STALL_S
+            self._execute_in_transaction(self._inbox.saw(self.number, "stall", errors))
 
-    def _report_waits(self) -> None:
-        self._change(self._waits.report())
-        self._change(self._shared.deadlocks.report(self._config.store.admin, self._shared.group))
+    def _report_waits_and_deadlocks(self) -> None:
+        self._execute_in_transaction(self._connection_waits.report_long_waits())
+        self._execute_in_transaction(self._shared.deadlocks.report_if_frequent(self._config.store.admin, self._shared.group))
 
     def _report_trouble(self) -> None:
-        self._change(self.troubles.report())
+        self._execute_in_transaction(self.stall_detector.store_current_trouble())
 
-    def _try_newer(self) -> None:
+    def _retry_too_new_events(self) -> None:
         """Makes keys due that wait for a newer worker. In a rolling release, an old worker may park an event after the last
         new one has started."""
-        if time.monotonic() >= self._newer_at:
-            if not self._newer_at or (self._news is not None and self._news.has_parked):
-                self._ask(self._inbox.wake_schema(self.number))
-                self._busy = self._unmeasured = True
-            self._newer_at = time.monotonic() + _NEWER_S
+        if time.monotonic() >= self._retry_too_new_at:
+            if not self._retry_too_new_at or (self._last_poll_result is not None and self._last_poll_result.has_parked):
+                self._execute_without_transaction(self._inbox.wake_schema(self.number))
+                self._has_retry_work = self._must_measure_parked = True
+            self._retry_too_new_at = time.monotonic() + _NEWER_S
 
-    def _note_topics(self) -> None:
-        broker, topic_ids = self._membership or ("", self._noted)
-        if topic_ids == self._noted:
+    def _record_topic_ids(self) -> None:
+        broker, topic_ids = self._membership or ("", self._recorded_topic_ids)
+        if topic_ids == self._recorded_topic_ids:
             return
         connection = self._connection
         connection.begin()
         anew = run(self._inbox.reads(self.number, broker, topic_ids), connection)
         connection.commit()
-        self._noted = topic_ids
+        self._recorded_topic_ids = topic_ids
         for topic in anew:
             _log.error(
                 "topic_made_anew",
@@ -350,37 +362,42 @@ class Maintenance:
             )
 
     def _record_application(self) -> None:
-        if self._membership is not None and self._owes_application:
-            self.compare_applications(self._change(self._inbox.works_for(self.number, self.application, process_name())))
+        if self._membership is not None and self._must_record_application:
+            self.compare_applications(
+                self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
+            )
 
-    def _take_counts(self) -> bool:
-        with self._monitor as in_flight:
+    def _collect_outcome_counts(self) -> bool:
+        with self._in_flight_lock as in_flight:
             counts = in_flight.counts.take()
         if counts:
-            self.troubles.moved()
+            self.stall_detector.note_progress()
         self._processed += counts["processed"]
-        self._unstored += counts
+        self._unstored_counts += counts
         return bool(counts)
 
-    def _report(self) -> None:
+    def _report_progress(self) -> None:
         if self.owes_report:
-            self._change(self._inbox.consumed(self.number, self._processed, joined=self._membership is not None))
-            self.reported()
-        if self._unstored and (self.leaves or time.monotonic() - self._stored_at >= _HOURLY_COUNTS_S):
-            self._store_counts()
+            self._execute_in_transaction(
+                self._inbox.consumed(self.number, self._processed, joined=self._membership is not None)
+            )
+            self.mark_reported()
+        if self._unstored_counts and (self.is_leaving or time.monotonic() - self._counts_stored_at >= _HOURLY_COUNTS_S):
+            self._store_hourly_counts()
 
-    def _store_counts(self) -> None:
-        with self._monitor as in_flight:
-            seen = in_flight.counts.types()
+    def _store_hourly_counts(self) -> None:
+        with self._in_flight_lock as in_flight:
+            seen = in_flight.counts.unwritten_types()
         for kind, types in seen:
-            self._change(self._inbox.saw(self.number, kind, types))
-            with self._monitor as in_flight:
-                in_flight.counts.types_written(kind, types)
+            self._execute_in_transaction(self._inbox.saw(self.number, kind, types))
+            with self._in_flight_lock as in_flight:
+                in_flight.counts.mark_types_written(kind, types)
         if cannot_verify(self._config.consumer):
-            self._change(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
-        counts, self._unstored, self._stored_at = self._unstored, Counter(), time.monotonic()
+            self._execute_in_transaction(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
+        counts, self._unstored_counts = self._unstored_counts, Counter()
+        self._counts_stored_at = time.monotonic()
         handled = sum(counts[outcome.value] for outcome in (Outcome.PROCESSED, Outcome.PARKED, Outcome.DEAD))
-        self._change(
+        self._execute_in_transaction(
             self._inbox.add_hourly_counts(
                 self.number,
                 int(self._shared.clock.now_s() // 3600),
@@ -390,53 +407,58 @@ class Maintenance:
             )
         )
 
-    def _lease(self) -> None:
+    def _lease_due_keys(self) -> None:
         """Plans a job's next run, and leases keys whose retry is due."""
         config = self._config
         now = time.monotonic()
-        was_busy = self._busy
-        self._ask(self._patience.extend())
-        with self._monitor as in_flight:
-            room, self._busy = in_flight.room_for_keys(), bool(in_flight.duties().leases)
+        was_busy = self._has_retry_work
+        self._execute_without_transaction(self._gap_patience.extend_waits())
+        with self._in_flight_lock as in_flight:
+            room = in_flight.count_keys_to_lease()
+            self._has_retry_work = bool(in_flight.duties().leases)
         # A version that closes a gap makes a key due without a word to this thread.
         has_gaps = config.consumer.sequenced and self._lease_at < math.inf
-        must_plan = self._must_plan()
+        must_plan = self._must_plan_job()
         if not (was_busy or has_gaps or must_plan or now >= self._lease_at):
             return
-        if was_busy or now >= self._lease_at:  # until the next look knows better
+        if was_busy or now >= self._lease_at:  # until the next poll knows better
             self._lease_at = min(now + _IDLE_S, self._lease_at if self._lease_at > now else math.inf)
         if room <= 0:
             return
         if must_plan:
             plan(config, self._connection)
-        due = self._ask(
+        due = self._execute_without_transaction(
             self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=room, claim_s=config.claim_s)
         )
-        self._busy = self._busy or bool(due)
-        with self._monitor as in_flight:
+        self._has_retry_work = self._has_retry_work or bool(due)
+        with self._in_flight_lock as in_flight:
             for lease in due:
                 in_flight.take_in_key(lease)
 
-    def _must_plan(self) -> bool:
+    def _must_plan_job(self) -> bool:
         schedule = self._config.consumer.schedule
-        news = self._news
+        news = self._last_poll_result
         if schedule is None or news is None or not news.planned_s:
             return schedule is not None
         is_held = news.has_parked and news.due_s is None
         return not is_held and schedule.after(news.planned_s) <= self._shared.clock.now_s()
 
-    def _measure(self) -> None:
+    def _pause_if_too_much_parked(self) -> None:
         """Pauses the consumer while its parked messages reach the limit. They are still retried, which makes room again."""
         began = time.monotonic()
-        if began < self._measure_at or not (self._unmeasured or self._full or (self._news is not None and self._news.full)):
+        if began < self._measure_at or not (
+            self._must_measure_parked
+            or self._is_parking_full
+            or (self._last_poll_result is not None and self._last_poll_result.full)
+        ):
             return
-        parked = self._ask(self._inbox.measure(self.number, self._room.messages))
-        full = self._room.is_full(parked.messages, parked.bytes, was_full=parked.full)
+        parked = self._execute_without_transaction(self._inbox.measure(self.number, self._parking_limit.messages))
+        full = self._parking_limit.is_full(parked.messages, parked.bytes, was_full=parked.full)
         if full != parked.full:
-            self._change(self._inbox.set_full(self.number, full))
-        if full != self._full:
-            self._full = full
-            with self._monitor as in_flight:
+            self._execute_in_transaction(self._inbox.set_full(self.number, full))
+        if full != self._is_parking_full:
+            self._is_parking_full = full
+            with self._in_flight_lock as in_flight:
                 in_flight.pause("full", full)
             told: dict[str, Any] = {"consumer": self._shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
             if full:
@@ -444,5 +466,5 @@ class Maintenance:
             else:
                 _log.info("room_for_parked", **told)
         ended = time.monotonic()
-        self._unmeasured = False
+        self._must_measure_parked = False
         self._measure_at = ended + max(_REPORT_S, _MEASURE_SHARE * (ended - began))

@@ -1,7 +1,7 @@
 """Does the regular work of all consumers of a process in the database, on one thread.
 
-Every second it looks at all consumers with one statement. A consumer's duties (``maintenance.py``) send statements only if that
-look, or its worker, gives cause. The consumers take turns, with one duty each.
+Every second it *polls* all consumers: one statement reads the state of each. A consumer's duties (``maintenance.py``) send
+statements only if that poll, or its worker, gives cause. The consumers take turns, with one duty each.
 """
 
 from __future__ import annotations
@@ -14,24 +14,25 @@ from contextlib import closing
 from bothends.stores import schema
 from bothends.stores.common.hosts import Look
 from bothends.stores.steps import run
-from bothends.worker.heartbeat import Pulse
+from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.host_connections import ANSWER_S, Rank
 from bothends.worker.host_state import HostState
-from bothends.worker.maintenance import Maintenance, pause_until_look_s, process_name
-from bothends.worker.redrive_thread import Redriver
+from bothends.worker.maintenance import Maintenance, poll_interval_s, process_name
+from bothends.worker.redrive_thread import RedriveThread
 
-__all__ = ["Chores"]
+__all__ = ["MaintenanceThread"]
 
 _APPLICATIONS_S = 10.0
-"""Seconds between two looks at the applications whose workers share a consumer."""
+"""Seconds between two checks of the applications whose workers share a consumer."""
 _BUSY_S = 5.0
 """Seconds after the last message for which the process counts as busy."""
 _LAST_ANSWER_S = 0.5
 """Seconds after which a database that does not answer is given up, once all workers have ended."""
 
 
-class Chores:
-    """Runs the host's threads, from the first worker that joins until the last one has left. Fields are the chores thread's
+class MaintenanceThread:
+    """The maintenance thread. It also starts and ends the host's other threads, which all last from the first worker that
+    joins until the last one has left. A *member* is the ``Maintenance`` of one worker. Fields are the maintenance thread's
     own, unless they say otherwise."""
 
     def __init__(self, host: HostState, first: Maintenance) -> None:
@@ -41,22 +42,22 @@ class Chores:
         self._members: tuple[Maintenance, ...] = (first,)
         """Replaced under the lock; any thread may read it. It stays empty once it is."""
         self._rounds: dict[Maintenance, Iterator[bool]] = {}
-        self._look_at = self._applications_at = self._busy_until = 0.0
+        self._next_poll_at = self._compare_applications_at = self._busy_until = 0.0
         self._ended = threading.Event()
-        """Ends the pulse, clock and redrive threads."""
-        self._connection = host.connections.borrower(Rank.PROMPT, self._may_wait)
-        self._pulse = Pulse(host, lambda: [one.shared for one in self._members if not one.leaves], self._ended)
-        self._redriver = Redriver(host.store.admin, host.connect, self._ended)
+        """Ends the heartbeat, clock and redrive threads."""
+        self._connection = host.connections.borrower(Rank.PROMPT, self._may_wait_for_database)
+        self._heartbeat = Heartbeat(host, lambda: [one.shared for one in self._members if not one.is_leaving], self._ended)
+        self._redrive_thread = RedriveThread(host.store.admin, host.connect, self._ended)
         self.thread = threading.Thread(target=self._run, name="bothends-chores", daemon=True)
 
     def start(self) -> None:
         if self._store.dialect.has_server:  # only a server's silence can be told from a handler's lock on the file
             self._host.connections.lease_s = self._host.longest_lease_s
             self._host.clock.start(self._ended)
-        self._pulse.thread.start()
+        self._heartbeat.thread.start()
         self.thread.start()
 
-    def add(self, member: Maintenance) -> bool:
+    def add_member(self, member: Maintenance) -> bool:
         """Returns False if the threads have ended. Any thread may call it."""
         with self._lock:
             self._members += (member,) if self._members else ()
@@ -65,88 +66,88 @@ class Chores:
     def __len__(self) -> int:
         return len(self._members)
 
-    def _may_wait(self, waited_s: float) -> bool:
-        return waited_s < (_LAST_ANSWER_S if all(one.leaves for one in self._members) else ANSWER_S)
+    def _may_wait_for_database(self, waited_s: float) -> bool:
+        return waited_s < (_LAST_ANSWER_S if all(one.is_leaving for one in self._members) else ANSWER_S)
 
     def _run(self) -> None:
         try:
             with closing(self._connection):
                 while members := self._members:
-                    self._turn(members)
+                    self._advance_all_members(members)
         except Exception as error:
             with self._lock:
                 members, self._members = self._members, ()
             for member in members:
                 member.error = error
-                member.left.set()
+                member.has_left.set()
         finally:
             self._ended.set()
-            self._pulse.thread.join(_LAST_ANSWER_S)
-            self._redriver.join(_LAST_ANSWER_S)
+            self._heartbeat.thread.join(_LAST_ANSWER_S)
+            self._redrive_thread.join(_LAST_ANSWER_S)
 
-    def _turn(self, members: Sequence[Maintenance]) -> None:
+    def _advance_all_members(self, members: Sequence[Maintenance]) -> None:
         self._host.woken.clear()
-        if time.monotonic() >= self._look_at:
-            self._look(members)
+        if time.monotonic() >= self._next_poll_at:
+            self._poll_consumers(members)
         now = time.monotonic()
-        self._host.connections.busy = now < self._busy_until or any(one.leaves for one in members)
+        self._host.connections.is_busy = now < self._busy_until or any(one.is_leaving for one in members)
         for member in members:
             if member not in self._rounds and member.is_due(now):
-                self._rounds[member] = member.round(self._connection)
+                self._rounds[member] = member.perform_duties(self._connection)
         for member, duties in list(self._rounds.items()):
             if not next(duties, False):
                 del self._rounds[member]
                 if member.has_ended:
-                    self._remove(member)
+                    self._remove_member(member)
         if not self._rounds and members is self._members and not any(one.is_due(now) for one in members):
-            self._host.woken.wait(max(0.0, min(self._look_at, *(one.due_at for one in members)) - time.monotonic()))
+            self._host.woken.wait(max(0.0, min(self._next_poll_at, *(one.due_at for one in members)) - time.monotonic()))
 
-    def _remove(self, member: Maintenance) -> None:
+    def _remove_member(self, member: Maintenance) -> None:
         with self._lock:
             self._members = tuple(one for one in self._members if one is not member)
-        member.left.set()
+        member.has_left.set()
 
-    def _look(self, members: Sequence[Maintenance]) -> None:
+    def _poll_consumers(self, members: Sequence[Maintenance]) -> None:
         began = time.monotonic()
         try:
-            if (missed := self._pulse.error) is not None:
+            if (missed := self._heartbeat.error) is not None:
                 raise missed.with_traceback(None)
             look = run(self._store.hosts.look({one.number for one in members}), self._connection)
-            self._hear(members, look)
-            self._report(members)
+            self._distribute_poll_result(members, look)
+            self._write_reports(members)
         except Exception as error:
             self._connection.rollback()
             misfit = schema.misfit(self._store, error, self._host.connect_briefly)
             for member in members:
-                member.cut_off(error, misfit)
-            self._look_at = time.monotonic() + pause_until_look_s(self._host.shortest_lease_s, failed=True)
+                member.note_poll_failed(error, misfit)
+            self._next_poll_at = time.monotonic() + poll_interval_s(self._host.shortest_lease_s, failed=True)
         else:
-            pause_s = pause_until_look_s(self._host.shortest_lease_s, failed=False)
-            self._look_at = max(began + pause_s, time.monotonic() + pause_s / 2)
+            pause_s = poll_interval_s(self._host.shortest_lease_s, failed=False)
+            self._next_poll_at = max(began + pause_s, time.monotonic() + pause_s / 2)
 
-    def _hear(self, members: Sequence[Maintenance], look: Look) -> None:
-        self._host.clock.answered()
+    def _distribute_poll_result(self, members: Sequence[Maintenance], look: Look) -> None:
+        self._host.clock.note_answer()
         if look.now_s is not None:
             self._host.clock.set(look.now_s)
         for member in members:
-            if member.hear(look.news.get(member.number)):
+            if member.apply_poll_result(look.news.get(member.number)):
                 self._busy_until = time.monotonic() + _BUSY_S
         if look.redrive_due:
-            self._redriver.start()
+            self._redrive_thread.start()
 
-    def _report(self, members: Sequence[Maintenance]) -> None:
-        """What these statements leave out, the consumer's own round does."""
+    def _write_reports(self, members: Sequence[Maintenance]) -> None:
+        """Writes the reports of all consumers together. Each consumer's own round writes what these statements leave out."""
         hosts = self._store.hosts
         now = time.monotonic()
         if any(one.owes_report for one in members):
-            stored = run(hosts.report([report for one in members if (report := one.report())]), self._connection)
+            stored = run(hosts.report([report for one in members if (report := one.pending_report())]), self._connection)
             for member in members:
                 if member.number in stored:
-                    member.reported()
-        if now >= self._applications_at:
-            known = [one for one in members if one.applications and not one.leaves]
+                    member.mark_reported()
+        if now >= self._compare_applications_at:
+            known = [one for one in members if one.applications and not one.is_leaving]
             names = {one.number: one.application for one in known}
             found = run(hosts.works_for(names, process_name()), self._connection) if known else {}
             for member in known:
                 member.compare_applications(found.get(member.number, []))
-            self._applications_at = now + _APPLICATIONS_S
+            self._compare_applications_at = now + _APPLICATIONS_S

@@ -36,7 +36,7 @@ def check_moves(
     """Raises ConfigError if the consumer would begin to read a topic with messages that its handlers have had in another
     consumer. ``own`` is its row, and ``has_backlog`` tells if it would read anything in a topic;
     None stands for a broker with queues."""
-    topics = yield from _read_from_the_past(admin, consumer, own)
+    topics = yield from _find_new_topics_with_history(admin, consumer, own)
     ours = {consumer.service.name, *(services or ())}
     for other in recorded if topics else ():
         if (own is not None and other.id == own.id) or not other.handled or other.service not in ours:
@@ -44,17 +44,21 @@ def check_moves(
         shared = topics.intersection((*other.topics, *(yield from reading_history(admin, other.id)).topics))
         for handler in consumer.handlers.values() if shared else ():
             for topic in sorted(one for one in shared if consumer.declared_topics is not None or one == handler.event.topic):
-                age_s = yield from _had_it(admin, consumer, prefix, handler, other, topic)
-                if age_s is None or (own is not None and (yield from _placed(admin, own, handler, topic)) < age_s):
+                age_s = yield from _seconds_since_handled_by_other(admin, consumer, prefix, handler, other, topic)
+                if age_s is None or (
+                    own is not None and (yield from _seconds_since_start_or_reset(admin, own, handler, topic)) < age_s
+                ):
                     continue
                 if has_backlog is None:
-                    raise _moved_on_queues(prefix + consumer.name, handler.event.type, other.name)
+                    raise _moved_handler_error_on_queues(prefix + consumer.name, handler.event.type, other.name)
                 reads_on = handler.event.command and topic in other.topics and (yield from applications(admin, other.id))
                 if reads_on or has_backlog(topic):
-                    raise _moved(prefix + consumer.name, handler.event.type, other.name, topic, has_run=own is not None)
+                    raise _moved_handler_error(
+                        prefix + consumer.name, handler.event.type, other.name, topic, has_run=own is not None
+                    )
 
 
-def _had_it(
+def _seconds_since_handled_by_other(
     admin: AdminSteps,
     consumer: Consumer,
     prefix: str,
@@ -78,7 +82,7 @@ def _had_it(
     return age_s if is_same else None
 
 
-def _placed(admin: AdminSteps, own: Recorded, handler: Handler, topic: str) -> Steps[float]:
+def _seconds_since_start_or_reset(admin: AdminSteps, own: Recorded, handler: Handler, topic: str) -> Steps[float]:
     """Returns the seconds since the consumer last began with a handler of this type, or since an operator set its position in
     the topic (inf: never). What another consumer had before that is no reason to refuse."""
     ages_s = yield from reset_ages_s(admin, own.name, topic)
@@ -92,8 +96,8 @@ def declared_as(service: Service, prefix: str, row: Recorded) -> list[Consumer]:
     ]
 
 
-def _read_from_the_past(admin: AdminSteps, consumer: Consumer, own: Recorded | None) -> Steps[set[str]]:
-    """Returns the topics that are new to the consumer, unless it was told where to begin. A queue keeps no past."""
+def _find_new_topics_with_history(admin: AdminSteps, consumer: Consumer, own: Recorded | None) -> Steps[set[str]]:
+    """Returns the topics that are new to the consumer, unless it was told where to begin. A queue has no past."""
     topics = {topic for topic in consumer.topics if queue_of(topic) is None}
     if own is None:
         return topics if consumer.start == "earliest" else set()
@@ -104,8 +108,8 @@ def _read_from_the_past(admin: AdminSteps, consumer: Consumer, own: Recorded | N
     return topics.intersection(before) if start == "latest" else topics  # an old position counts more than the start
 
 
-def _moved(name: str, type_: str, other: str, topic: str, *, has_run: bool) -> ConfigError:
-    place = (
+def _moved_handler_error(name: str, type_: str, other: str, topic: str, *, has_run: bool) -> ConfigError:
+    remedy = (
         f"stop the workers of {name} too, and run `bothends consumers reset {name} --topic {topic} --to TIME`"
         if has_run
         else f"declare {name} with start=datetime(...)"
@@ -113,11 +117,11 @@ def _moved(name: str, type_: str, other: str, topic: str, *, has_run: bool) -> C
     return ConfigError(
         f"consumer {name} would handle every old {type_!r} again, since only the inbox of {other} knows them; leave the "
         f"handler in {other}. To move it, let {other} finish its backlog, parked messages and dead letters, stop its workers, "
-        f"then {place} with the time of that stop. If old messages are meant to be handled again, give an earlier time"
+        f"then {remedy} with the time of that stop. If old messages are meant to be handled again, give an earlier time"
     )
 
 
-def _moved_on_queues(name: str, type_: str, other: str) -> ConfigError:
+def _moved_handler_error_on_queues(name: str, type_: str, other: str) -> ConfigError:
     return ConfigError(
         f"consumer {name} would miss each {type_!r} that is only in the queue of {other}, and repeat those that were in both; "
         f"leave the handler in {other}. To move it, stop the relays, let {other} finish its backlog, parked messages and dead "

@@ -1,4 +1,4 @@
-"""Counts the outcomes of messages until the chores thread writes the numbers to the database."""
+"""Counts the outcomes of messages until the maintenance thread writes the numbers to the database."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class OutcomeCounts:
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
         self._types: dict[Seen, set[str]] = {"received": set(), "ignored": set()}
-        self._went_on: dict[Partition, int] = {}
+        self._first_new_message_in: dict[Partition, int] = {}
         """The assignment in which a partition last had a message that was not a duplicate."""
 
     def add(self, counts: Counter[str]) -> None:
@@ -33,10 +33,10 @@ class OutcomeCounts:
         counts: Counter[str] = Counter()
         for item, duplicate in zip(items, duplicates, strict=True):
             if not duplicate:
-                self._went_on[item.partition] = item.assignment
+                self._first_new_message_in[item.partition] = item.assignment
             else:
-                went_on = self._went_on.get(item.partition) == item.assignment
-                counts["copies" if went_on else "redelivered"] += 1
+                had_new_message = self._first_new_message_in.get(item.partition) == item.assignment
+                counts["copies" if had_new_message else "redelivered"] += 1
         if counts:
             self.add(counts)
 
@@ -52,11 +52,11 @@ class OutcomeCounts:
             if len(types) < SEEN_MAX:
                 types.add((name if name.isprintable() else ascii(name))[:TYPE_MAX])
 
-    def types(self) -> list[tuple[Seen, set[str]]]:
+    def unwritten_types(self) -> list[tuple[Seen, set[str]]]:
         """Returns the types that are not yet written to the database."""
         return [(kind, set(types)) for kind, types in self._types.items() if types]
 
-    def types_written(self, kind: Seen, types: set[str]) -> None:
+    def mark_types_written(self, kind: Seen, types: set[str]) -> None:
         self._types[kind] -= types
 
     def take(self) -> Counter[str]:

@@ -1,4 +1,4 @@
-"""Tells the observer, the traces, Sentry and the log what a handler thread has finished."""
+"""Reports the outcomes of a handler thread's messages to the observer, the traces, Sentry and the log."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from bothends.telemetry import logs, sentry, traces
 from bothends.worker.events import Delivered, failed_of, failed_together, failure_of
 from bothends.worker.shared_state import SharedState
 
-__all__ = ["tell", "tell_discards"]
+__all__ = ["log_discarded_runs", "report_outcomes"]
 
 _FAILED = Outcome.PARKED, Outcome.DEAD
 _HOLDS_S = 0.5
-"""Seconds for which a handler may hold a SQLite file before a warning is logged: a tenth of the time that other writers
+"""Seconds for which a handler may lock a SQLite file before a warning is logged: a tenth of the time that other writers
 wait by default."""
 _DISCARDED = "no attempt is counted; unless the message is settled by then, its handler runs again"
 _log = logs.get("worker")
 
 
-def tell(
+def report_outcomes(
     shared: SharedState,
     transaction: HandlerTransaction,
     deliveries: Sequence[Delivery],
@@ -50,26 +50,26 @@ def tell(
             with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
                 shared.observe(failed)
             if delivery.outcome is Outcome.DEAD:
-                _tell_dead(shared, delivery)
-    tell_discards(shared, transaction)
+                _call_on_dead_hook(shared, delivery)
+    log_discarded_runs(shared, transaction)
     slowest = transaction.slowest_run
     if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
-        _tell_slow(shared, *slowest)
+        _warn_of_slow_sqlite_handler(shared, *slowest)
 
 
-def tell_discards(shared: SharedState, transaction: HandlerTransaction) -> None:
+def log_discarded_runs(shared: SharedState, transaction: HandlerTransaction) -> None:
     """Logs the runs that were thrown away since the last call, in one line for each transaction."""
     for deliveries, reason, is_routine in transaction.discarded_runs.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
         if reason == DEADLOCK:
-            shared.deadlocks.lost(task_of(deliveries[0].message))
+            shared.deadlocks.note_deadlock(task_of(deliveries[0].message))
         if is_routine:
             _log.info("run_discarded", **fields)
         else:
             _log.warning("run_discarded", **fields)
 
 
-def _tell_dead(shared: SharedState, delivery: Delivery) -> None:
+def _call_on_dead_hook(shared: SharedState, delivery: Delivery) -> None:
     handler = delivery.handler
     message = delivery.message
     failure = failure_of(delivery)
@@ -77,7 +77,7 @@ def _tell_dead(shared: SharedState, delivery: Delivery) -> None:
         handler.on_dead(shared.config.store, message, failure)
 
 
-def _tell_slow(shared: SharedState, seconds: float, delivery: Delivery) -> None:
+def _warn_of_slow_sqlite_handler(shared: SharedState, seconds: float, delivery: Delivery) -> None:
     assert delivery.handler is not None
     name = name_of(delivery.handler.function)
     if shared.config.batch_sizer.should_warn(name):

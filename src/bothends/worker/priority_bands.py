@@ -15,7 +15,7 @@ __all__ = ["PASSES", "BandedDispatcher"]
 
 PASSES = 9
 """Batches of a higher band that go before one of a lower band."""
-_REST_MAX_S = 3600.0
+_COOLDOWN_MAX_S = 3600.0
 
 
 class BandedDispatcher:
@@ -31,16 +31,16 @@ class BandedDispatcher:
     def __init__(self, topics: Sequence[str], threads: int) -> None:
         self.topics = tuple(topics)
         self.leases: deque[Lease] = deque()
-        self._numbers = {topic: band for band, topic in enumerate(topics)}
+        self._band_by_topic = {topic: band for band, topic in enumerate(topics)}
         self._bands = [Dispatcher() for _ in topics]
-        self._rest = max(0.0, (PASSES + 1) / threads - 1)
+        self._cooldown_factor = max(0.0, (PASSES + 1) / threads - 1)
         """Seconds without a turn for each second that a band's latest batch has taken."""
-        self._rests_until_s = [0.0] * len(topics)
+        self._cooldown_until_s = [0.0] * len(topics)
         self._passes = [[0] * band for band in range(len(topics))]
         """For each band, how often each higher one has gone first while it has waited."""
-        self._retrying: Counter[int] = Counter()
+        self._running_retries: Counter[int] = Counter()
         self._retry_is_next = False
-        self._passed_over_s: float | None = None
+        self._retries_first_since_s: float | None = None
         """Since when retries have gone before records that could have run."""
 
     def __iter__(self) -> Iterator[Item]:
@@ -53,77 +53,77 @@ class BandedDispatcher:
     def waiting_by_band(self) -> list[int]:
         return [band.waiting for band in self._bands]
 
-    def heads(self) -> list[Item]:
+    def first_record_of_each_band(self) -> list[Item]:
         """Returns the first record of each band, whether it runs or waits."""
         return [item for band in self._bands for item in islice(band, 1)]
 
     def add(self, items: Sequence[Item]) -> None:
         for topic, run in groupby(items, lambda item: item.partition.topic):
-            self._bands[self._numbers[topic]].add(list(run))
+            self._bands[self._band_by_topic[topic]].add(list(run))
 
     def drop(self, gone: Callable[[Item], bool]) -> None:
         for band in self._bands:
             band.drop(gone)
 
     def next_lease(self, now_s: float) -> Lease | None:
-        lease = min(self._free_leases(), key=self._band_of, default=None)
+        lease = min(self._find_runnable_leases(), key=self._band_of_lease, default=None)
         if lease is None:
             return None
-        if not (ready := self._ready()):
-            self._passed_over_s = None
-        elif ready[0] < self._band_of(lease):
-            if not self._retry_is_next or any(count for band, count in self._retrying.items() if band > ready[0]):
+        if not (ready := self._find_ready_bands()):
+            self._retries_first_since_s = None
+        elif ready[0] < self._band_of_lease(lease):
+            if not self._retry_is_next or any(count for band, count in self._running_retries.items() if band > ready[0]):
                 self._retry_is_next = True
                 return None
-        elif self._passed_over_s is None:
-            self._passed_over_s = now_s
-        elif now_s - self._passed_over_s > RETRIES_S:
+        elif self._retries_first_since_s is None:
+            self._retries_first_since_s = now_s
+        elif now_s - self._retries_first_since_s > RETRIES_S:
             return None
         self._retry_is_next = False
         self.leases.remove(lease)
         return lease
 
-    def next_records(self, most: int, now_s: float, free: int, soon_done: Callable[[int], bool]) -> list[Item]:
-        self._passed_over_s = None
-        if not (ready := self._ready()):
+    def next_records(self, most: int, now_s: float, free: int, is_soon_done: Callable[[int], bool]) -> list[Item]:
+        self._retries_first_since_s = None
+        if not (ready := self._find_ready_bands()):
             return []
         first, *lower = ready
-        chosen = next((band for band in lower if self._has_turn(band, first, now_s)), first)
+        chosen = next((band for band in lower if self._is_lower_band_due(band, first, now_s)), first)
         for band, passes in enumerate(self._passes):
             if band == chosen or band not in ready:
                 passes[:] = [0] * band
             elif band > chosen:
                 passes[chosen] += 1
-        return self._bands[chosen].next_records(most, now_s, free, soon_done)
+        return self._bands[chosen].next_records(most, now_s, free, is_soon_done)
 
-    def _has_turn(self, band: int, first: int, now_s: float) -> bool:
-        return self._passes[band][first] >= PASSES and not self._bands[band].running and now_s >= self._rests_until_s[band]
+    def _is_lower_band_due(self, band: int, first: int, now_s: float) -> bool:
+        return self._passes[band][first] >= PASSES and not self._bands[band].running and now_s >= self._cooldown_until_s[band]
 
-    def ran(self, work: Work, began_s: float, now_s: float) -> None:
+    def note_work_time(self, work: Work, began_s: float, now_s: float) -> None:
         """Notes how long a work has taken."""
         if work.items:
-            band = self._numbers[work.items[0].partition.topic]
-            self._rests_until_s[band] = now_s + min(_REST_MAX_S, self._rest * (now_s - began_s))
+            band = self._band_by_topic[work.items[0].partition.topic]
+            self._cooldown_until_s[band] = now_s + min(_COOLDOWN_MAX_S, self._cooldown_factor * (now_s - began_s))
 
     def has_ready(self) -> bool:
-        return any(self._free_leases()) or bool(self._ready())
+        return any(self._find_runnable_leases()) or bool(self._find_ready_bands())
 
-    def ready_keys(self, most: int, bands: int | None = None) -> int:
+    def count_ready_keys(self, most: int, bands: int | None = None) -> int:
         """Counts only the highest ``bands``, if given."""
-        return min(most, sum(band.ready_keys(most) for band in self._bands[:bands]))
+        return min(most, sum(band.count_ready_keys(most) for band in self._bands[:bands]))
 
-    def likely_next(self, most: int) -> list[Item]:
-        return next((band.likely_next(most) for band in self._bands if band.waiting), [])
+    def peek_next_records(self, most: int) -> list[Item]:
+        return next((band.peek_next_records(most) for band in self._bands if band.waiting), [])
 
-    def hold(self, work: Work) -> None:
-        self._of(work).hold(work)
+    def lock_keys(self, work: Work) -> None:
+        self._dispatcher_of_work(work).lock_keys(work)
         if work.lease is not None:
-            self._retrying[self._band_of(work.lease)] += 1
+            self._running_retries[self._band_of_lease(work.lease)] += 1
 
-    def release(self, work: Work, done: Sequence[Item] = ()) -> None:
-        self._of(work).release(work, done)
+    def unlock_keys(self, work: Work, done: Sequence[Item] = ()) -> None:
+        self._dispatcher_of_work(work).unlock_keys(work, done)
         if work.lease is not None:
-            self._retrying[self._band_of(work.lease)] -= 1
+            self._running_retries[self._band_of_lease(work.lease)] -= 1
 
     # Claims
 
@@ -131,8 +131,8 @@ class BandedDispatcher:
     def has_claims(self) -> bool:
         return self._bands[0].has_claims  # each band knows all of them
 
-    def waits_for_others(self) -> bool:
-        return any(band.waits_for_others() for band in self._bands)
+    def waits_for_other_workers(self) -> bool:
+        return any(band.waits_for_other_workers() for band in self._bands)
 
     def claim_elsewhere(self, names: Set[Name]) -> None:
         for band in self._bands:
@@ -147,24 +147,24 @@ class BandedDispatcher:
             band.unclaim_here(names)
 
     def hold_back(self, items: Sequence[Item], names: Sequence[Name]) -> list[int]:
-        return self._of_items(items).hold_back(items, names)
+        return self._dispatcher_of_records(items).hold_back(items, names)
 
     # Which band
 
-    def _ready(self) -> list[int]:
+    def _find_ready_bands(self) -> list[int]:
         """Returns the bands with a record that could run, the highest first."""
         return [number for number, band in enumerate(self._bands) if band.waiting and band.has_ready()]
 
-    def _free_leases(self) -> Iterable[Lease]:
-        return (lease for lease in self.leases if self._bands[self._band_of(lease)].is_free(lease))
+    def _find_runnable_leases(self) -> Iterable[Lease]:
+        return (lease for lease in self.leases if self._bands[self._band_of_lease(lease)].is_free(lease))
 
-    def _band_of(self, lease: Lease) -> int:
+    def _band_of_lease(self, lease: Lease) -> int:
         """A message may have been parked from a topic that the consumer no longer reads."""
-        return self._numbers.get(lease.key.topic, len(self._bands) // 2)
+        return self._band_by_topic.get(lease.key.topic, len(self._bands) // 2)
 
-    def _of(self, work: Work) -> Dispatcher:
-        return self._of_items(work.items) if work.lease is None else self._bands[self._band_of(work.lease)]
+    def _dispatcher_of_work(self, work: Work) -> Dispatcher:
+        return self._dispatcher_of_records(work.items) if work.lease is None else self._bands[self._band_of_lease(work.lease)]
 
-    def _of_items(self, items: Sequence[Item]) -> Dispatcher:
+    def _dispatcher_of_records(self, items: Sequence[Item]) -> Dispatcher:
         """The records of a work are of one band. It may have none left."""
-        return self._bands[self._numbers[items[0].partition.topic] if items else 0]
+        return self._bands[self._band_by_topic[items[0].partition.topic] if items else 0]

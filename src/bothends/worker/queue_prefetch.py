@@ -1,7 +1,8 @@
-"""Decides how many messages a worker takes from queues.
+"""Prefetch: decides how many messages a worker takes from queues.
 
-A queue counts each taking as a delivery, and may move a message out after a few, even if it never ran. What one worker holds is
-also kept from all others. So a worker takes one message for each free thread, and as many more as it has just run quickly.
+A queue counts each taking as a delivery, and may move a message out after a few, even if it never ran. What one worker has
+taken is also hidden from all others. So a worker takes one message for each free thread, and as many more as it has just run
+quickly.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import math
 from collections import deque
 
-__all__ = ["ANSWER_S", "SOON_S", "Demand"]
+__all__ = ["ANSWER_S", "SOON_S", "QueuePrefetch"]
 
 SOON_S = 1.0
 """Seconds of work that a worker takes ahead."""
@@ -19,7 +20,7 @@ _FRESH_S = 30.0
 """Age in seconds above which a message comes from a backlog. It is well below the verifier's patience on queues."""
 
 
-class Demand:
+class QueuePrefetch:
     """Counts finished messages, and estimates nothing: after one quick message the next hundred may be slow. Under a backlog
     the count doubles with each request. Times are seconds of one monotonic clock."""
 
@@ -33,7 +34,7 @@ class Demand:
         self._had_backlog = False
         self._slow_ended_s = -math.inf
 
-    def took(self, age_s: float) -> None:
+    def note_message_age(self, age_s: float) -> None:
         """Notes for how long the latest message has waited in its queue."""
         self._had_backlog = age_s > _FRESH_S
 
@@ -42,7 +43,7 @@ class Demand:
         take ahead, and leave no such gaps."""
         return self._had_backlog and now_s < self._slow_ended_s + ANSWER_S
 
-    def ran(self, messages: int, began_s: float, now_s: float) -> None:
+    def note_batch(self, messages: int, began_s: float, now_s: float) -> None:
         self.is_quick = now_s - began_s <= self.soon_s
         if self.is_quick:
             self._batches.append((now_s, messages))
@@ -50,7 +51,7 @@ class Demand:
         else:
             self._slow_ended_s = now_s
 
-    def ahead(self, now_s: float) -> int:
+    def count_messages_to_prefetch(self, now_s: float) -> int:
         """Returns how many messages may wait for a thread."""
         while self._batches and self._batches[0][0] < now_s - self.soon_s:
             self._messages -= self._batches.popleft()[1]

@@ -1,4 +1,4 @@
-"""Runs redrive jobs on a separate thread, so they never delay leases. The thread exists only while a job does."""
+"""Executes redrive jobs on a separate thread, so they never delay leases. The thread exists only while a job does."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
 
-__all__ = ["Redriver"]
+__all__ = ["RedriveThread"]
 
 _PATIENCE_S = 1.5
 """Seconds without progress after which a job is left alone until it is due again."""
@@ -24,7 +24,7 @@ _JOBS_MAX = 10
 _log = logs.get("worker")
 
 
-class Redriver:
+class RedriveThread:
     def __init__(self, admin: AdminSteps, connect: Connect, stopping: threading.Event) -> None:
         self._admin = admin
         self._connect = connect
@@ -44,11 +44,11 @@ class Redriver:
     def _run(self) -> None:
         try:
             with closing(self._connect(name="bothends redrive")) as connection:
-                self._carry_on(connection)
+                self._advance_due_jobs(connection)
         except Exception as error:
             _log.warning("redrive_interrupted", error=error, effect="a worker resumes the redrive job in a few seconds")
 
-    def _carry_on(self, connection: Connection) -> None:
+    def _advance_due_jobs(self, connection: Connection) -> None:
         """Gives each job one batch in turn."""
         admin = self._admin
         mine: dict[int, Iterator[Any]] = {}

@@ -33,14 +33,14 @@ from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.received_manifests import has_open
 from bothends.stores.steps import run
 from bothends.telemetry import logs
-from bothends.worker.handler_periods import Beginnings, former_types
+from bothends.worker.handler_periods import HandlerPeriods, former_types
 from bothends.worker.hooks import Inherited, MakeUpgrade
 from bothends.worker.maintenance import process_name
 from bothends.worker.moved_handlers import check_moves, handler_names
-from bothends.worker.renamed_consumers import row_of
+from bothends.worker.renamed_consumers import find_consumer_row
 from bothends.worker.stall_detector import note_start
 
-__all__ = ["Registration", "check", "claim", "register"]
+__all__ = ["Registration", "check_configuration", "claim_group", "register"]
 
 _PING_S = 5.0
 _LOCK_S, _FROZEN_S = 1.0, 30.0
@@ -56,12 +56,12 @@ class Registration:
     now_s: float
     """The database's time, in Unix seconds."""
     recovered: dict[str, Recovery]
-    """By topic. ``claim`` may add to it, before any record is read."""
+    """By topic. ``claim_group`` may add to it, before any record is read."""
     former_types: dict[str, float]
     has_open_manifests: bool
 
 
-def check(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_loop: bool) -> None:
+def check_configuration(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_loop: bool) -> None:
     """Raises ConfigError for a consumer that can never work."""
     if not consumer.handlers:
         raise ConfigError(f"consumer {consumer.name} has no handler; is its module named in include=?")
@@ -107,7 +107,7 @@ def register(
     try:
         schema.need(store, connection=connection)
         database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
-        find = partial(row_of, consumer, prefix, database.id, services=services)
+        find = partial(find_consumer_row, consumer, prefix, database.id, services=services)
         there = run(recorded(store.admin.table), connection)
         if any(one.is_copy(database.id) for one in there):
             run(store.admin.repair_sequences(), connection)
@@ -123,8 +123,8 @@ def register(
             if not all(go_on() for _ in upgrade.steps()):
                 return None
             inherited = upgrade.inherited()
-        beginnings = Beginnings(store.admin, consumer, prefix, known, there)
-        beginnings.ask_broker(broker, group, partial(run, executor=connection))
+        periods = HandlerPeriods(store.admin, consumer, prefix, known, there)
+        periods.read_broker_positions(broker, group, partial(run, executor=connection))
         connection.begin()
         run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
         run(store.markers.lock_consumer(consumer.name), connection)
@@ -142,9 +142,9 @@ def register(
             ),
             connection,
         )
-        _record_declaration(consumer, store, connection, row, beginnings)
+        _record_declaration(consumer, store, connection, row, periods)
         connection.commit()
-        if row.processed and consumer.topics and (keep_s := _keep_s(consumer, broker)) is not None:
+        if row.processed and consumer.topics and (keep_s := _read_inbox_keep_s(consumer, broker)) is not None:
             run(note_purgeable(store.admin, row.id, keep_s), connection)
         run(inbox.wake_schema(row.id), connection)
         run(note_start(store, row.id, name, database, succeeds=succeeds), connection)
@@ -155,11 +155,11 @@ def register(
 
 
 def _record_declaration(
-    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumer, beginnings: Beginnings
+    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumer, periods: HandlerPeriods
 ) -> None:
     """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
     if consumer.topics:
-        run(beginnings.note(row.id), connection)
+        run(periods.record_periods(row.id), connection)
         run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
     if consumer.reads_bands:
         run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
@@ -190,7 +190,7 @@ def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
     return any(has_unread(broker, lag, lag.high) for lag in broker.lag(group, [topic]))
 
 
-def _keep_s(consumer: Consumer, broker: Broker) -> float | None:
+def _read_inbox_keep_s(consumer: Consumer, broker: Broker) -> float | None:
     try:
         return keep_of(consumer, broker)
     except (ConfigError, PublishError) as error:  # a purge fails likewise, and reports it
@@ -198,7 +198,7 @@ def _keep_s(consumer: Consumer, broker: Broker) -> float | None:
         return None
 
 
-def claim(
+def claim_group(
     registration: Registration, consumer: Consumer, store: Store, broker: Broker, connect: Connect
 ) -> tuple[str, StartAt]:
     """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.

@@ -9,10 +9,10 @@ from bothends.errors import ConfigError
 from bothends.service import Consumer
 from bothends.stores.consumers import Recorded, by_name
 
-__all__ = ["row_of"]
+__all__ = ["find_consumer_row"]
 
 
-def row_of(
+def find_consumer_row(
     consumer: Consumer,
     prefix: str,
     database: str,
@@ -41,19 +41,19 @@ def row_of(
     if moved := next((one for one in gone if one.name.endswith(consumer.name)), None):
         if moved.is_copy(database) or not moved.topics:
             return moved
-        raise _another_prefix(consumer, prefix, moved.name)
+        raise _changed_prefix_error(consumer, prefix, moved.name)
     for one in recorded:
         if not one.handled or set(one.topics).isdisjoint(consumer.topics):
             continue
         if one in gone:
-            raise _renamed(consumer, name, one.name)
+            raise _renamed_consumer_error(consumer, name, one.name)
         namesake = one.name.endswith(f"{one.service}.{consumer.short_name}")
         if namesake and services is not None and one.service not in services and consumer.start != "latest":
-            raise _service_renamed(consumer, name, one.name)
+            raise _renamed_service_error(consumer, name, one.name)
     return None
 
 
-def _service_renamed(consumer: Consumer, name: str, known: str) -> ConfigError:
+def _renamed_service_error(consumer: Consumer, name: str, known: str) -> ConfigError:
     return ConfigError(
         f"consumer {name} has never run on this database, but {known} has handled the same topics here. If the service was "
         f"renamed, declare consumer({consumer.short_name!r}, ..., aliases=[{known!r}]), or every old event would take effect "
@@ -61,7 +61,7 @@ def _service_renamed(consumer: Consumer, name: str, known: str) -> ConfigError:
     )
 
 
-def _renamed(consumer: Consumer, name: str, known: str) -> ConfigError:
+def _renamed_consumer_error(consumer: Consumer, name: str, known: str) -> ConfigError:
     return ConfigError(
         f"consumer {name} has never run on this database, but {known} has handled the same topics, and the code no longer "
         f"declares it. If {name} is its new name, declare consumer({consumer.short_name!r}, ..., aliases=[{known!r}]): then "
@@ -71,7 +71,7 @@ def _renamed(consumer: Consumer, name: str, known: str) -> ConfigError:
     )
 
 
-def _another_prefix(consumer: Consumer, prefix: str, known: str) -> ConfigError:
+def _changed_prefix_error(consumer: Consumer, prefix: str, known: str) -> ConfigError:
     before = known.removesuffix(consumer.name)
     return ConfigError(
         f"consumer {prefix}{consumer.name} has never run on this database, which knows it as {known}: group_prefix was changed "

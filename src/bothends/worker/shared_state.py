@@ -1,4 +1,4 @@
-"""Holds what the poll thread, the handler threads and the host's threads share of one worker."""
+"""Contains what the poll thread, the handler threads and the host's threads share of one worker."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.deadlock_rate import Deadlocks
+from bothends.worker.deadlock_rate import DeadlockRate
 from bothends.worker.host_state import HostState
-from bothends.worker.in_flight_lock import Monitor
-from bothends.worker.suspect_isolation import Isolation
+from bothends.worker.in_flight_lock import InFlightLock
+from bothends.worker.suspect_isolation import SuspectIsolation
 
 __all__ = ["SharedState"]
 
@@ -20,20 +20,20 @@ __all__ = ["SharedState"]
 @dataclass(frozen=True, eq=False)
 class SharedState:
     config: ConsumerConfig
-    """Frozen, but for ``suspects`` (the chores thread loads them, handler threads settle them) and ``pace`` (estimates of the
-    handler threads; a lost update does no harm)."""
+    """Frozen, but for ``suspects`` (the maintenance thread loads them, handler threads settle them) and ``pace`` (estimates of
+    the handler threads; a lost update does no harm)."""
     group: str
     """The consumer's full name, as log lines have it."""
-    monitor: Monitor
+    in_flight_lock: InFlightLock
     clock: DatabaseClock
-    """The host's."""
-    isolation: Isolation
+    """The host's clock."""
+    isolation: SuspectIsolation
     loop: asyncio.AbstractEventLoop | None
-    """Runs coroutine handlers."""
+    """Executes coroutine handlers."""
     resources: object
     observe: Callable[[object], None]
     """Gets the records of ``events.py``, from handler threads."""
     host: HostState
     wake: threading.Event
-    """Set by any thread when messages were parked or partitions assigned. The chores thread waits for it."""
-    deadlocks: Deadlocks = field(default_factory=Deadlocks)
+    """Set by any thread when messages were parked or partitions assigned. The maintenance thread waits for it."""
+    deadlocks: DeadlockRate = field(default_factory=DeadlockRate)

@@ -1,7 +1,7 @@
-"""Carries out the works of one place in ``InFlight``: makes a batch, runs it until it is done or given back, and settles it. No
-other place runs messages of its keys meanwhile, so a key runs in order while other keys run beside it.
+"""A *slot* processes one work of ``InFlight`` at a time: it makes a batch, executes it until it is done or given back, and
+settles it. No other slot gets messages of its keys meanwhile, so a key runs in order while other keys run beside it.
 
-What has to wait is yielded. ``handler_thread.py`` does it on a thread for each place, ``loop_thread.py`` on an event loop.
+What has to wait is yielded. ``handler_thread.py`` does it on a thread for each slot, ``loop_thread.py`` on an event loop.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ from bothends.stores import schema
 from bothends.stores.common.sessions import Session
 from bothends.stores.faults import StoreFault, fault_within
 from bothends.telemetry import logs, outages
-from bothends.worker.connection_borrower import PlaceBorrower, borrows
+from bothends.worker.connection_borrower import ConnectionBorrower, borrows_connections
 from bothends.worker.in_flight import Phase
-from bothends.worker.outcome_reports import tell, tell_discards
+from bothends.worker.outcome_reports import log_discarded_runs, report_outcomes
 from bothends.worker.shared_state import SharedState
-from bothends.worker.slot_permit import ThreadPermit
+from bothends.worker.slot_permit import SlotPermit
 from bothends.worker.work import Item, Stall, TimedOut, Work
 
-__all__ = ["Place", "Wait", "Waits"]
+__all__ = ["Slot", "Wait", "Waits"]
 
 T = TypeVar("T")
 
-_LOOK_S = 0.2
+_CHECK_EVERY_S = 0.2
 _DATABASE_AGAIN = Backoff(0.05, 1.0)
 _SHRINK, _GROW = 0.7, 1.02
-"""Factors for the size of a place's next batch: after a batch that met a lock, and after one that did not. So the size
+"""Factors for the size of a slot's next batch: after a batch that met a lock, and after one that did not. So the size
 stays the same if one batch of twenty meets a lock.
 
 Smaller batches cost more COMMITs; larger ones run more messages again. Four workers on 1,000 rows were fastest at 24.
@@ -53,40 +53,40 @@ _log = logs.get("worker")
 
 
 class Wait(NamedTuple):
-    """Waits for so long, or until the place is woken or the worker stops."""
+    """Waits for so long, or until the slot is woken or the worker stops."""
 
     seconds: float
 
 
 Waits: TypeAlias = "Generator[Commands[None] | Wait, None, T]"
-"""Yields commands for the place's runner, and pauses. The runner's error is thrown in."""
+"""Yields commands for the slot's runner, and pauses. The runner's error is thrown in."""
 
 
-class Place:
+class Slot:
     """Is used by one thread at a time. ``wake`` ends a ``Wait``, from any thread. ``cpu_s`` returns the processor time that
-    the place has used."""
+    the slot has used."""
 
     def __init__(self, shared: SharedState, index: int, wake: Callable[[], object], cpu_s: Callable[[], float]) -> None:
         config = shared.config
         self._shared = shared
-        self._monitor = shared.monitor
+        self._in_flight_lock = shared.in_flight_lock
         self._config = config
         self._index = index
         self._wake = wake
         self._cpu_used_s = cpu_s
-        self._former: Session | None = None
+        self._abandoned_session: Session | None = None
         """The session of an abandoned thread, until it is ended."""
-        self._size = float(config.consumer.batch_max)
+        self._batch_size = float(config.consumer.batch_max)
         self._cpu_s = 0.0
         """The processor time when it got its work."""
-        self._ahead: dict[Item, Delivery] = {}
-        self._unread: list[Item] = []
+        self._decoded_ahead: dict[Item, Delivery] = {}
+        self._not_yet_decoded: list[Item] = []
         """The records that will probably come next: those whose envelope is decoded, and the others."""
-        self._replaying = False
+        self._expects_duplicates = False
         """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
-        self._user = f"{shared.group} {index}"
-        self.permit = ThreadPermit(shared, index, self._read_ahead if config.consumer.format is None else None)
-        self._borrower = PlaceBorrower(shared, self.permit) if borrows(shared) else None
+        self._outage_reporter = f"{shared.group} {index}"
+        self.permit = SlotPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
+        self._borrower = ConnectionBorrower(shared, self.permit) if borrows_connections(shared) else None
         kind = AsyncRunner if config.consumer.is_async else Runner
         self.runner: Runner | AsyncRunner = kind(
             config, group=shared.group, resources=shared.resources, permit=self.permit, borrower=self._borrower
@@ -95,81 +95,84 @@ class Place:
     @property
     def batch_size(self) -> int:
         """The most records of its next work."""
-        return 1 if self._config.consumer.at_most_once else max(1, int(self._size))
+        return 1 if self._config.consumer.at_most_once else max(1, int(self._batch_size))
 
     def connect(self) -> Waits[None]:
         """Opens a connection while the worker joins its group; else the first message would wait for it."""
-        yield from self._prepare(_only_connect())
+        yield from self._execute_ignoring_errors(_only_connect())
 
-    def run(self, work: Work) -> Waits[None]:
-        self.permit.work, self._cpu_s = work, self._cpu_used_s()
-        transaction = (yield from self._batch(work)) if work.lease is None else KeyRetry(self._config, work.lease)
+    def process_work(self, work: Work) -> Waits[None]:
+        self.permit.work = work
+        self._cpu_s = self._cpu_used_s()
+        transaction = (yield from self._build_batch(work)) if work.lease is None else KeyRetry(self._config, work.lease)
         work.transaction = transaction
         if work.items or work.lease is not None:  # else all of its messages wait for earlier runs
-            yield from self._carry_out(work, transaction)
+            yield from self._execute_with_retries(work, transaction)
 
-    def take_over(self, timed_out: TimedOut) -> Waits[None]:
+    def take_over_timed_out_work(self, timed_out: TimedOut) -> Waits[None]:
         """Goes on where the abandoned thread was. The transaction decides whether a message is charged."""
         work = self.permit.work = timed_out.work
-        self._former = timed_out.session
+        self._abandoned_session = timed_out.session
         assert work.transaction is not None
         if self.permit.may_commit():  # else a stop has ended the work, say, and no message is to blame
             timeout_s = self._config.timeout_of(timed_out.culprits[0].handler)
             error = HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}")
             work.transaction.time_out(timed_out.culprits, error)
-        yield from self._carry_out(work, work.transaction)
+        yield from self._execute_with_retries(work, work.transaction)
 
     def abandon(self) -> None:
-        """Lets other runs have what this one holds. The poll thread calls this after it has taken the work."""
-        self.permit.stop_sharing()
+        """Lets other runs have the connection and the isolation of this one. The poll thread calls this after it has taken the
+        work."""
+        self.permit.end_shared_run()
         if self._borrower is not None:
             self._borrower.write_off()
 
     # Making a batch
 
-    def _batch(self, work: Work) -> Waits[Batch]:
+    def _build_batch(self, work: Work) -> Waits[Batch]:
         """Decodes as many of the records as fit into one transaction, and gives back the others."""
-        envelopes: Iterable[Delivery] = (self._ahead.get(item) or self._envelope(item) for item in work.items)
+        envelopes: Iterable[Delivery] = (self._decoded_ahead.get(item) or self._decode_envelope(item) for item in work.items)
         duplicates: set[Name] = set()
-        if self._replaying and len(work.items) > 1:
+        if self._expects_duplicates and len(work.items) > 1:
             envelopes = list(envelopes)
-            duplicates = yield from self._in_inbox(envelopes)
+            duplicates = yield from self._find_duplicates_in_inbox(envelopes)
         deliveries = self._config.batch_sizer.select_fitting(map(with_body, envelopes), duplicates)
-        with self._monitor as in_flight:
-            self._ahead, self._unread = {}, in_flight.shorten(work, len(deliveries))
-        return Batch(self._config, self.permit.unclaimed(deliveries), duplicates)
+        with self._in_flight_lock as in_flight:
+            self._decoded_ahead = {}
+            self._not_yet_decoded = in_flight.shorten_work(work, len(deliveries))
+        return Batch(self._config, self.permit.drop_claimed_messages(deliveries), duplicates)
 
-    def _in_inbox(self, envelopes: Sequence[Delivery]) -> Waits[set[Name]]:
+    def _find_duplicates_in_inbox(self, envelopes: Sequence[Delivery]) -> Waits[set[Name]]:
         """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
         found: set[Name] = set()
 
         def ask() -> Commands[None]:
             found.update((yield from self._config.store.inbox.known(self._config.number, [one.name for one in envelopes])))
 
-        yield from self._prepare(ask())
+        yield from self._execute_ignoring_errors(ask())
         return found
 
-    def _prepare(self, commands: Commands[None]) -> Waits[None]:
-        """Runs commands that only make the next batch faster. That batch meets and reports a failure that lasts."""
+    def _execute_ignoring_errors(self, commands: Commands[None]) -> Waits[None]:
+        """Executes commands that only make the next batch faster. That batch meets and reports a failure that lasts."""
         try:
             yield commands
         except Exception as error:
             _log.debug("batch_not_prepared", error=error)
 
-    def _envelope(self, item: Item) -> Delivery:
+    def _decode_envelope(self, item: Item) -> Delivery:
         config = self._config
         return read_envelope(config.consumer, item.record if config.registry is None else without_schema(item.record))
 
-    def _read_ahead(self) -> bool:
+    def _decode_ahead(self) -> bool:
         """Decodes a few envelopes of the next records, and returns whether more are left. The records stay queued, so order
-        and revocation are not touched. A transaction may be open: this must be quick, and run no code of the application."""
-        some, self._unread = self._unread[:_AHEAD_STEP], self._unread[_AHEAD_STEP:]
-        self._ahead |= {item: self._envelope(item) for item in some if item.size <= _AHEAD_BYTES}
-        return bool(self._unread)
+        and revocation are not touched. A transaction may be open: this must be quick, and call no code of the application."""
+        some, self._not_yet_decoded = self._not_yet_decoded[:_AHEAD_STEP], self._not_yet_decoded[_AHEAD_STEP:]
+        self._decoded_ahead |= {item: self._decode_envelope(item) for item in some if item.size <= _AHEAD_BYTES}
+        return bool(self._not_yet_decoded)
 
-    # Running it
+    # Executing it
 
-    def _carry_out(self, work: Work, transaction: Batch | KeyRetry) -> Waits[None]:
+    def _execute_with_retries(self, work: Work, transaction: Batch | KeyRetry) -> Waits[None]:
         """Does the work to its end, and tries again after outages of the database. Stops early if it must not be committed."""
         began_s = time.monotonic()
         failures = 0
@@ -177,13 +180,13 @@ class Place:
         released = ""
         while True:
             try:
-                if self._former is not None:
-                    yield self._end_former(self._former)
-                    self._former = None
-                yield from self._shared_run(transaction)
-                outages.back(self._config.store.url, self._user)
+                if self._abandoned_session is not None:
+                    yield self._end_abandoned_session(self._abandoned_session)
+                    self._abandoned_session = None
+                yield from self._execute_unless_suspect_runs(transaction)
+                outages.back(self._config.store.url, self._outage_reporter)
                 if registry is not None:
-                    outages.back(registry.url, self._user)
+                    outages.back(registry.url, self._outage_reporter)
                 break
             except Released as error:
                 released = str(error)
@@ -193,52 +196,52 @@ class Place:
                     break  # a stop closes a connection that waits, which is no outage
                 failures += 1
                 in_a_run = transaction.discarded_runs.lost(error)
-                tell_discards(self._shared, transaction)
+                log_discarded_runs(self._shared, transaction)
                 # If only the run's own connection is lost, the next try succeeds.
                 if not (in_a_run and failures == 1 and isinstance(error, StoreUnavailable)):
-                    self._report(error, Stall(began_s, _told(error)), work, first=failures == 1)
-                if self._goes_on():
+                    self._report_stall(error, Stall(began_s, _describe_without_message_data(error)), work, first=failures == 1)
+                if self._may_retry():
                     yield Wait(_DATABASE_AGAIN.after(failures))
-                if not self._goes_on():
+                if not self._may_retry():
                     break
         transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
-        self._settle(work, transaction, began_s)
+        self._settle_work(work, transaction, began_s)
 
-    def _shared_run(self, transaction: Batch | KeyRetry) -> Waits[None]:
-        """Runs the transaction's commands, as soon as no crash suspect is exclusive."""
+    def _execute_unless_suspect_runs(self, transaction: Batch | KeyRetry) -> Waits[None]:
+        """Executes the transaction's commands, as soon as no crash suspect is exclusive."""
         try:
-            while not self.permit.start_sharing(self._wake):
+            while not self.permit.begin_shared_run(self._wake):
                 if not self.permit.may_commit():
                     raise Released("the partition was given up, or the process is stopping")
-                yield Wait(_LOOK_S)
+                yield Wait(_CHECK_EVERY_S)
             yield transaction.commands()
         finally:
-            self.permit.stop_sharing()
+            self.permit.end_shared_run()
 
-    def _goes_on(self) -> bool:
-        with self._monitor as in_flight:
+    def _may_retry(self) -> bool:
+        with self._in_flight_lock as in_flight:
             return in_flight.phase is Phase.RUNNING and in_flight.may_commit(self.permit.work)
 
-    def _end_former(self, session: Session) -> Commands[None]:
+    def _end_abandoned_session(self, session: Session) -> Commands[None]:
         """Frees the locks of the abandoned thread. Safety does not rest on this: that thread will not commit in any case."""
         yield from self._config.store.sessions.end(session)
 
-    def _report(self, error: Exception, stall: Stall, work: Work, *, first: bool) -> None:
+    def _report_stall(self, error: Exception, stall: Stall, work: Work, *, first: bool) -> None:
         """Reports an error that costs no attempt. Raises ConfigError if the tables do not fit."""
         store = self._config.store
         registry = self._config.registry
         if misfit := schema.misfit(store, error):
             raise misfit from error
-        with self._monitor as in_flight:
-            in_flight.stalled(work, stall)
+        with self._in_flight_lock as in_flight:
+            in_flight.note_stall(work, stall)
         if isinstance(error, RegistryError) and registry is not None:
-            outages.lost(registry.url, self._user, error)
+            outages.lost(registry.url, self._outage_reporter, error)
         elif isinstance(error, StoreUnavailable) or fault_within(error) in _OUTAGES:
-            outages.lost(store.url, self._user, error)
+            outages.lost(store.url, self._outage_reporter, error)
         elif first:
             _log.critical("engine_broke", exc_info=error, consumer=self._shared.group, effect="the messages are tried again")
 
-    def _settle(self, work: Work, transaction: Batch | KeyRetry, began_s: float) -> None:
+    def _settle_work(self, work: Work, transaction: Batch | KeyRetry, began_s: float) -> None:
         """Passes on the finished messages to be acknowledged, and takes back the others."""
         deliveries = transaction.deliveries if isinstance(transaction, Batch) else transaction.done
         outcomes = [delivery.outcome for delivery in deliveries]
@@ -246,7 +249,7 @@ class Place:
         done = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is not None]
         now_s = time.monotonic()
         cpu_s = self._cpu_used_s()
-        with self._monitor as in_flight:
+        with self._in_flight_lock as in_flight:
             if counts:
                 in_flight.counts.add(counts)
                 in_flight.counts.add_types(deliveries)
@@ -257,12 +260,12 @@ class Place:
                 )
             in_flight.settle(work, done, now_s, cpu_s - self._cpu_s)
         if work.lease is None:
-            self._replaying = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)
+            self._expects_duplicates = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)
         if "parked" in counts or work.lease is not None:
             self._shared.wake.set()
-        tell(self._shared, transaction, deliveries, counts, now_s - began_s)
-        size = self._size * (_SHRINK if transaction.contended else _GROW)
-        self._size = min(max(1.0, size), float(self._config.consumer.batch_max))
+        report_outcomes(self._shared, transaction, deliveries, counts, now_s - began_s)
+        size = self._batch_size * (_SHRINK if transaction.contended else _GROW)
+        self._batch_size = min(max(1.0, size), float(self._config.consumer.batch_max))
         self.permit.work = Work(self._index)
 
 
@@ -271,6 +274,6 @@ def _only_connect() -> Commands[None]:
     yield from ()
 
 
-def _told(error: Exception) -> str:
+def _describe_without_message_data(error: Exception) -> str:
     """Returns what ``health`` may show of an error. The text of any but the registry's may quote a message."""
     return describe_error(error) if isinstance(error, RegistryError) else type(error).__name__

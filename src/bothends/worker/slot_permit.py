@@ -1,4 +1,4 @@
-"""Connects a handler thread's runner to ``InFlight`` and to the process's ``Isolation``."""
+"""Connects a slot's runner to ``InFlight`` and to the process's ``SuspectIsolation``."""
 
 from __future__ import annotations
 
@@ -17,180 +17,186 @@ from bothends.stores.steps import Steps
 from bothends.system import deadline
 from bothends.worker.in_flight import Phase
 from bothends.worker.shared_state import SharedState
-from bothends.worker.suspect_isolation import Isolation
+from bothends.worker.suspect_isolation import SuspectIsolation
 from bothends.worker.work import Work
 
-__all__ = ["ThreadPermit"]
+__all__ = ["SlotPermit"]
 
-_LOOK_S = 0.5
+_CHECK_EVERY_S = 0.5
 _HALTED_WAIT_S = 0.3
 """Seconds for which a statement or a connection is still waited for when the time to stop is over."""
 
 
-class ThreadPermit(Permit):
-    """The permit of the thread in place ``index``. ``meanwhile`` is as in ``Guard``."""
+class SlotPermit(Permit):
+    """The permit of the thread in slot ``index``. ``meanwhile`` is as in ``Guard``."""
 
     def __init__(self, shared: SharedState, index: int, meanwhile: Callable[[], bool] | None) -> None:
         self.work = Work(index)
         """The thread's latest work. Only the thread writes this."""
         self.session: Session | None = None
         self.server = ""
-        """Those of the connection that the runner has opened last."""
+        """Session and server of the connection that the runner has opened last."""
         self._shared = shared
-        self._monitor = shared.monitor
+        self._in_flight_lock = shared.in_flight_lock
         self._config = shared.config
-        self._meanwhile = meanwhile
-        self._is_entered = False
-        # Replies are never kept out, since the exclusive run may be waiting for one.
-        self._isolation = Isolation() if shared.config.consumer.built_in else shared.isolation
+        self._while_waiting = meanwhile
+        self._is_in_user_code = False
+        # Replies are never shut out, since the exclusive run may be waiting for one.
+        self._isolation = SuspectIsolation() if shared.config.consumer.built_in else shared.isolation
 
     # The connection
 
     def connected(self, guard: Guard, driver: object) -> Steps[None]:
-        self._watch(guard)
+        self._attach_to_guard(guard)
         self.session = yield from self._config.store.sessions.open(driver, self._config.lease_s)
         self.server = yield from self._config.store.sessions.server()
-        self.borrowed(guard, self.session, self.server)
+        self.note_borrowed_connection(guard, self.session, self.server)
 
-    def borrowed(self, guard: Guard, session: Session | None, server: str) -> None:
+    def note_borrowed_connection(self, guard: Guard, session: Session | None, server: str) -> None:
         """Notes that the runner has this connection now. Raises StoreUnavailable if it must not use it."""
-        self._watch(guard)
-        with self._monitor as in_flight:
-            if self.work.taken:  # the place is another thread's
+        self._attach_to_guard(guard)
+        with self._in_flight_lock as in_flight:
+            if self.work.taken:  # the slot is another thread's
                 raise StoreUnavailable("the connection was given up")
-            in_flight.connected(self.work.thread, session)
+            in_flight.note_session(self.work.thread, session)
             could_commit = in_flight.may_commit(self.work)
-            in_flight.reached(self.work, server, self._shared.host.lender.first_server)
+            in_flight.note_server(self.work, server, self._shared.host.lender.first_server)
             if self.work.effects:  # the outcome of a call is stored in any case
                 return
-            if self._is_entered and self.work.void is not None:  # its next call would be out of order
+            if self._is_in_user_code and self.work.void is not None:  # its next call would be out of order
                 raise StoreUnavailable(self.work.void)
             if could_commit and not in_flight.may_commit(self.work):
                 raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
 
-    def returned(self) -> bool:
+    def note_returned_connection(self) -> bool:
         """Notes that the runner has no connection any more. Returns False if a timeout was first: its session is ended then,
         so the connection must not be lent again."""
-        with self._monitor as in_flight:
-            if not self.work.taken:  # else the place is another thread's
-                in_flight.connected(self.work.thread, None)
+        with self._in_flight_lock as in_flight:
+            if not self.work.taken:  # else the slot is another thread's
+                in_flight.note_session(self.work.thread, None)
             return not self.work.taken
 
     def disconnected(self) -> None:
-        self.returned()
+        self.note_returned_connection()
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
         """Surrounds the time until the runner has a connection."""
         work = self.work
         since_s = time.monotonic()
-        with self._monitor as in_flight:
-            in_flight.wait_for_connection(work, since_s)
+        with self._in_flight_lock as in_flight:
+            in_flight.begin_connection_wait(work, since_s)
         try:
             yield
         finally:
-            with self._monitor as in_flight:
-                in_flight.got_connection(work, time.monotonic())
-            if self._is_entered:
+            with self._in_flight_lock as in_flight:
+                in_flight.end_connection_wait(work, time.monotonic())
+            if self._is_in_user_code:
                 deadline.postpone(work, time.monotonic() - since_s)
 
-    def patience_s(self, waited_s: float) -> float:
+    def allowed_wait_s(self, waited_s: float) -> float:
         """Returns for how long the runner may wait for a connection before it asks again. Raises Released or
         StoreUnavailable if it must not."""
-        with self._monitor as in_flight:
+        with self._in_flight_lock as in_flight:
             is_halted = in_flight.phase is Phase.HALTED
-            if self.work.taken or (is_halted and (waited_s >= _HALTED_WAIT_S or self._has_only_its_marker())):
+            if self.work.taken or (is_halted and (waited_s >= _HALTED_WAIT_S or self._has_only_marker_to_delete())):
                 raise StoreUnavailable("the connection was given up")
-            if in_flight.is_in_vain(self.work):
+            if in_flight.should_give_back(self.work):
                 raise Released("the partition was given up, or the process is stopping")
-        return _HALTED_WAIT_S if is_halted else _LOOK_S
+        return _HALTED_WAIT_S if is_halted else _CHECK_EVERY_S
 
-    def _has_only_its_marker(self) -> bool:
+    def _has_only_marker_to_delete(self) -> bool:
         """Returns whether a halted run could do no more with a connection than delete its start marker. The worker's last
         round voids all that are left with one statement."""
         work = self.work
         return self._config.consumer.is_async and work.begun and work.lease is None and not work.effects
 
-    def _watch(self, guard: Guard) -> None:
-        guard.revoked, guard.may_wait, guard.work_while_waiting = self._is_taken, self._may_wait, self._meanwhile
+    def _attach_to_guard(self, guard: Guard) -> None:
+        guard.revoked = self._is_work_taken
+        guard.may_wait = self._may_wait_for_database
+        guard.work_while_waiting = self._while_waiting
 
-    def _is_taken(self) -> bool:
+    def _is_work_taken(self) -> bool:
         return self.work.taken
 
-    def _may_wait(self, silent_s: float) -> bool:
-        with self._monitor as in_flight:
+    def _may_wait_for_database(self, silent_s: float) -> bool:
+        with self._in_flight_lock as in_flight:
             return not self.work.taken and silent_s < (
                 _HALTED_WAIT_S if in_flight.phase is Phase.HALTED else self._config.silent_s
             )
 
     # The work
 
-    def unclaimed(self, deliveries: list[Delivery]) -> list[Delivery]:
+    def drop_claimed_messages(self, deliveries: list[Delivery]) -> list[Delivery]:
         """Returns those of the work's messages that need not wait for an earlier run, and gives back the others. If none is
         left, the work has ended."""
-        with self._monitor as in_flight:
-            kept = in_flight.name(self.work, [one.name for one in deliveries], has_inbox=self._config.consumer.inbox)
-        return deliveries if len(kept) == len(deliveries) else [deliveries[index] for index in kept]
+        with self._in_flight_lock as in_flight:
+            runnable = in_flight.name_records(
+                self.work, [one.name for one in deliveries], has_inbox=self._config.consumer.inbox
+            )
+        return deliveries if len(runnable) == len(deliveries) else [deliveries[index] for index in runnable]
 
     def may_begin(self) -> bool:
-        with self._monitor as in_flight:
+        with self._in_flight_lock as in_flight:
             return in_flight.may_begin(self.work)
 
     def begin(self) -> bool:
-        return self._monitor.begin(self.work)
+        return self._in_flight_lock.begin(self.work)
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler if culprits else None)  # a coroutine has none
-        self._is_entered = self._monitor.enter(self.work, culprits, due_s)
-        if self._is_entered:
+        self._is_in_user_code = self._in_flight_lock.enter(self.work, culprits, due_s)
+        if self._is_in_user_code:
             deadline.enter(self.work, due_s)
-        return self._is_entered
+        return self._is_in_user_code
 
     def leave(self) -> bool:
-        self._is_entered = False
+        self._is_in_user_code = False
         deadline.leave(self.work)
-        return self._monitor.leave(self.work)
+        return self._in_flight_lock.leave(self.work)
 
     def left_s(self) -> float:
         return deadline.left_s(self.work)
 
     def may_commit(self) -> bool:
-        with self._monitor as in_flight:
+        with self._in_flight_lock as in_flight:
             return in_flight.may_commit(self.work)
 
     def refusal(self) -> str | None:
-        with self._monitor as in_flight:
-            return in_flight.refusal(self.work)
+        with self._in_flight_lock as in_flight:
+            return in_flight.reason_not_to_commit(self.work)
 
     def void(self) -> str | None:
-        with self._monitor:
+        with self._in_flight_lock:
             return self.work.void
 
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
-        self._note_call(self.work, effect, True)
+        self._note_effect_call(self.work, effect, True)
         ending = ExitStack()
-        ending.callback(self._note_call, self.work, effect, False)
+        ending.callback(self._note_effect_call, self.work, effect, False)
         return ending
 
-    def _note_call(self, work: Work, effect: EffectKey, on: bool) -> None:
-        with self._monitor as in_flight:
-            in_flight.calling(work, effect, on)
+    def _note_effect_call(self, work: Work, effect: EffectKey, on: bool) -> None:
+        with self._in_flight_lock as in_flight:
+            in_flight.note_effect_call(work, effect, on)
 
     # Crash suspects
 
-    def start_sharing(self, wake: Callable[[], object]) -> bool:
-        """Is like ``Isolation.enter``, and must precede the place's transactions."""
-        return self._isolation.enter(self, wake)
+    def begin_shared_run(self, wake: Callable[[], object]) -> bool:
+        """Is like ``SuspectIsolation.begin_shared_run``, and must precede the slot's transactions."""
+        return self._isolation.begin_shared_run(self, wake)
 
-    def stop_sharing(self) -> None:
+    def end_shared_run(self) -> None:
         """The poll thread calls this too, when it abandons the thread."""
-        self._isolation.leave(self)
+        self._isolation.end_run(self)
 
     def exclude(self, wanted: Exclusive) -> Turn:
-        return Turn.SHARED if self._config.consumer.built_in else self._isolation.exclude(self, whole=wanted.whole)
+        return (
+            Turn.SHARED if self._config.consumer.built_in else self._isolation.request_exclusive_run(self, whole=wanted.whole)
+        )
 
     def lapse_later(self, lapse: Lapse) -> None:
-        self._isolation.lapse_later(self, self._shared, lapse)
+        self._isolation.schedule_lapse(self, self._shared, lapse)
 
     def share(self) -> None:
-        self._isolation.share(self)
+        self._isolation.make_run_shared(self)

@@ -1,4 +1,4 @@
-"""Finds out whether a worker gets on, and tells the database while it does not."""
+"""Detects a *stall*, in which a worker is alive but makes no progress, and its other troubles. Stores them while they last."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from bothends.stores.troubles import Trouble
 from bothends.telemetry import outages
 from bothends.worker.shared_state import SharedState
 
-__all__ = ["TroubleReport", "note_start"]
+__all__ = ["StallDetector", "note_start"]
 
 _OUTAGE_S = 15.0
 """Seconds for which a server must fail this worker before that is a trouble."""
 _RENEW_S = 10.0
 _STEADY_S = 5.0
-"""Seconds for which a new worker must get on before the stop of an earlier one is over. One that stops again at its first
-record does not get that far."""
+"""Seconds for which a new worker must make progress before the stop of an earlier one is over. One that stops again at its
+first record does not get that far."""
 _MOVED_S = 86_400.0
 """Seconds for which a new address of the database is a warning."""
 _BANDS_S, _BANDS_RENEW_S = 14 * 86_400.0, 3600.0
@@ -55,83 +55,85 @@ def note_start(store: Store, consumer: int, name: str, database: DatabaseId, *, 
     yield from store.inbox.saw(consumer, "address", [whose + database.name])
 
 
-class TroubleReport:
-    """Only the chores thread may use this, except where a method says otherwise."""
+class StallDetector:
+    """Only the maintenance thread may use this, except where a method says otherwise."""
 
     def __init__(self, shared: SharedState) -> None:
-        self._shared, self._texts, self._reporter = shared, shared.config.store.admin, uuid.uuid4().hex
-        self.user = f"{shared.group} maintenance"
-        """The name under which the chores thread reports outages."""
-        self._moved_at = time.monotonic()
-        self._first_moved_at = math.inf
-        self._written: Trouble | None = None
+        self._shared = shared
+        self._texts = shared.config.store.admin
+        self._reporter = uuid.uuid4().hex
+        self.outage_reporter = f"{shared.group} maintenance"
+        """The name under which the maintenance thread reports outages."""
+        self._progress_at = time.monotonic()
+        self._first_progress_at = math.inf
+        self._stored_trouble: Trouble | None = None
         self._renew_at = 0.0
-        self._stops_cleared = self._failed = False
+        self._stops_cleared = self._has_worker_failed = False
         self.reads_queues = False
         """Set by the poll thread, before it reports any progress."""
-        self._old: Trouble | None = None
+        self._old_backlog_trouble: Trouble | None = None
         """Set and cleared by the poll thread."""
         self._has_used_bands = False
-        self._bands_at = -math.inf
-        self._failing: tuple[float, float, Exception] | None = None
+        self._bands_noted_at = -math.inf
+        self._duty_failure: tuple[float, float, Exception] | None = None
         """When a duty has failed first and last, and why."""
 
-    def moved(self) -> None:
+    def note_progress(self) -> None:
         """Notes that messages were finished, or that there was nothing to do. The poll thread may call it too."""
-        self._moved_at = time.monotonic()
-        self._first_moved_at = min(self._first_moved_at, self._moved_at)
+        self._progress_at = time.monotonic()
+        self._first_progress_at = min(self._first_progress_at, self._progress_at)
 
-    def took(self, record: Record, queue: QueueState) -> None:
+    def note_queue_message_age(self, record: Record, queue: QueueState) -> None:
         """Notes the age of a queue's message: most brokers tell only their monitoring service how old the oldest one is. The
         poll thread calls it."""
         age_s = time.time() - record.timestamp_ms / 1000 if record.timestamp_ms > 0 else None
-        self._old = troubles.backlog_old(queue.name, age_s, queue.keep_s)
+        self._old_backlog_trouble = troubles.backlog_old(queue.name, age_s, queue.keep_s)
 
-    def took_by_priority(self) -> None:
+    def note_priority_message(self) -> None:
         """Notes that a record has come from the high or the low band. The poll thread calls it."""
         self._has_used_bands = True
 
-    def idle(self) -> None:
+    def note_idle(self) -> None:
         """Notes that there was nothing to do. The poll thread calls it."""
-        self._old = None
-        self.moved()
+        self._old_backlog_trouble = None
+        self.note_progress()
 
-    def excuse(self) -> None:
+    def reset_stall_timer(self) -> None:
         """Leaves out the time until now, in which this worker had no cause or no means to finish anything. The poll thread may
         call it too."""
-        self._moved_at = time.monotonic()
+        self._progress_at = time.monotonic()
 
-    def failed(self) -> None:
+    def note_worker_failed(self) -> None:
         """Notes that the worker stops with an error. The poll thread calls it."""
-        self._failed = True
+        self._has_worker_failed = True
 
-    def duty_failed(self, error: Exception) -> float:
-        """Notes a failure of this consumer's own duties, while the database answers the looks at all. Returns for how many
-        seconds they have been failing."""
+    def note_duty_failed(self, error: Exception) -> float:
+        """Notes a failure of this consumer's own duties, while the database answers the polls of all consumers. Returns for how
+        many seconds they have been failing."""
         now = time.monotonic()
-        self._failing = now if self._failing is None else self._failing[0], now, error
-        return now - self._failing[0]
+        self._duty_failure = now if self._duty_failure is None else self._duty_failure[0], now, error
+        return now - self._duty_failure[0]
 
-    def duties_done(self) -> None:
-        self._failing = None
+    def note_duties_done(self) -> None:
+        self._duty_failure = None
 
-    def report(self) -> Steps[None]:
+    def store_current_trouble(self) -> Steps[None]:
         now = time.monotonic()
-        trouble = self._present()
+        trouble = self._find_current_trouble()
         if trouble is None:
-            yield from self._clear(stops=self._moved_at - self._first_moved_at >= _STEADY_S)
-        elif self._written is None or now >= self._renew_at:
-            self._written = trouble  # first, since a write without an answer may have landed
+            yield from self._clear_troubles(stops=self._progress_at - self._first_progress_at >= _STEADY_S)
+        elif self._stored_trouble is None or now >= self._renew_at:
+            self._stored_trouble = trouble  # first, since a write without an answer may have landed
             yield from troubles.note(self._texts, self._shared.group, self._reporter, trouble)
             self._renew_at = now + _RENEW_S
-        yield from self._note_bands()
+        yield from self._warn_earlier_releases_of_bands()
 
-    def end(self) -> Steps[None]:
-        yield from self._clear(stops=self._first_moved_at < math.inf)
-        yield from self._note_bands()
+    def clear_at_stop(self) -> Steps[None]:
+        yield from self._clear_troubles(stops=self._first_progress_at < math.inf)
+        yield from self._warn_earlier_releases_of_bands()
 
-    def _note_bands(self) -> Steps[None]:
-        if self._has_used_bands and time.monotonic() >= self._bands_at + _BANDS_RENEW_S:
+    def _warn_earlier_releases_of_bands(self) -> Steps[None]:
+        if self._has_used_bands and time.monotonic() >= self._bands_noted_at + _BANDS_RENEW_S:
             high, _, low = self._shared.config.consumer.bands
             warning = Trouble(
                 warnings.FOR_EARLIER_RELEASES,
@@ -140,30 +142,32 @@ class TroubleReport:
             )
             yield from warnings.note(self._texts, self._shared.group, warning, _BANDS_S)
             self._has_used_bands = False
-            self._bands_at = time.monotonic()
+            self._bands_noted_at = time.monotonic()
 
-    def _clear(self, *, stops: bool) -> Steps[None]:
-        if self._written is not None:
+    def _clear_troubles(self, *, stops: bool) -> Steps[None]:
+        if self._stored_trouble is not None:
             yield from troubles.clear(self._texts, self._shared.group, self._reporter)
-            self._written = None
-        if stops and not (self._stops_cleared or self._failed):
+            self._stored_trouble = None
+        if stops and not (self._stops_cleared or self._has_worker_failed):
             yield from troubles.clear_stops(self._texts, self._shared.group)
             if self.reads_queues:  # in a log, the age of the next record tells idle from stuck
                 yield from clear_starts(self._texts, self._shared.config.number)
             self._stops_cleared = True
 
-    def _present(self) -> Trouble | None:
+    def _find_current_trouble(self) -> Trouble | None:
         config = self._shared.config
-        if (outage := outages.lasting({self._shared.group, config.group}, _OUTAGE_S) or self._refusal()) is not None:
+        if (
+            outage := outages.lasting({self._shared.group, config.group}, _OUTAGE_S) or self._find_lasting_failure()
+        ) is not None:
             url, error = outage
             return Trouble(
                 "worker_cut_off",
                 f"a worker cannot use {mask(url)}: {troubles.told(error)}",
                 "see `refused` or `outage_lasts` in its log, and check the URL, the rights and the network of that process",
             )
-        still_s = time.monotonic() - self._moved_at
+        still_s = time.monotonic() - self._progress_at
         if still_s <= STALLED_S + config.consumer.timeout_s:
-            return self._old
+            return self._old_backlog_trouble
         return Trouble(
             "stalled",
             f"a worker is alive, but for {still_s:.0f} s it has neither finished a message nor found nothing to do",
@@ -171,16 +175,16 @@ class TroubleReport:
             "`bothends status` whether a crash suspect runs exclusively",
         )
 
-    def _refusal(self) -> tuple[str, object] | None:
-        """Returns the lasting failure of a duty of the chores thread, without which neither retries nor jobs run, or of
-        the thread that keeps the group. A database that was away or locked as a whole is left out: that could be
-        stored only when it is over."""
+    def _find_lasting_failure(self) -> tuple[str, object] | None:
+        """Returns the lasting failure of a duty of the maintenance thread, without which neither retries nor jobs run, or of
+        the thread that renews the membership in the group. A database that was away or locked as a whole is left out: that
+        could be stored only when it is over."""
         outage = outages.lasting({f"{self._shared.config.group} groups"}, _OUTAGE_S)
         if outage is not None and isinstance(outage[1], Exception) and is_refusal(outage[1]):
             return outage
-        if self._failing is not None and self._failing[1] - self._failing[0] > _OUTAGE_S:
-            return self._shared.config.store.url, self._failing[2]
-        outage = outages.lasting({self.user}, _OUTAGE_S)
+        if self._duty_failure is not None and self._duty_failure[1] - self._duty_failure[0] > _OUTAGE_S:
+            return self._shared.config.store.url, self._duty_failure[2]
+        outage = outages.lasting({self.outage_reporter}, _OUTAGE_S)
         if outage is None or not isinstance(error := outage[1], Exception) or isinstance(error, StoreUnavailable):
             return None
         return outage if fault_of(error) in (None, StoreFault.OTHER) else None

@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 from bothends.handling.transactions.commands import Lapse, Turn
 
-__all__ = ["EXCLUSIVE_S", "PROCESS", "Isolation", "Lapsing"]
+__all__ = ["EXCLUSIVE_S", "PROCESS", "ScheduledLapse", "SuspectIsolation"]
 
 EXCLUSIVE_S = 3.0
-"""Seconds for which a suspect waits for other runs to end, and then keeps new ones out."""
+"""Seconds for which a suspect waits for other runs to end, and then shuts new ones out."""
 
 
-class Lapsing(NamedTuple):
+class ScheduledLapse(NamedTuple):
     """An exclusive run that lapses at ``at_s`` (monotonic seconds). ``worker`` must change its start marker first."""
 
     worker: object
@@ -23,95 +23,97 @@ class Lapsing(NamedTuple):
     at_s: float
 
 
-class Isolation:
-    """Allows many shared runs at a time, or one exclusive run. A *runner* is any object that stands for a place of a
+class SuspectIsolation:
+    """Allows many shared runs at a time, or one exclusive run. A *runner* is any object that stands for a slot of a
     worker. No method waits.
 
     Waiting suspects go before new shared runs. Shared runs that had to wait go before the next suspect, so many suspects
-    never hold up other messages for longer than one of them takes."""
+    never delay other messages for longer than one of them takes."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         """Guards all fields below."""
-        self._shared: dict[object, float] = {}
+        self._shared_runs: dict[object, float] = {}
         """The shared runs, with the time at which each began."""
-        self._held_up: dict[object, Callable[[], object]] = {}
+        self._waiting_runners: dict[object, Callable[[], object]] = {}
         """The runners that wait for a shared run, each with its ``wake``."""
-        self._suspects: set[object] = set()
+        self._waiting_suspects: set[object] = set()
         """Runners that wait to be exclusive."""
-        self._exclusive: object | None = None
-        self._lapsing: Lapsing | None = None
+        self._exclusive_runner: object | None = None
+        self._scheduled_lapse: ScheduledLapse | None = None
 
-    def enter(self, runner: object, wake: Callable[[], object]) -> bool:
-        """Returns whether a shared run has begun. If not, the runner must ask again or ``leave``; ``wake`` is called under the
-        lock when it is worth asking."""
+    def begin_shared_run(self, runner: object, wake: Callable[[], object]) -> bool:
+        """Returns whether a shared run has begun. If not, the runner must ask again or ``end_run``; ``wake`` is called under
+        the lock when it is worth asking."""
         with self._lock:
-            if self._exclusive is None and not self._suspects:
-                self._held_up.pop(runner, None)
-                self._shared.setdefault(runner, time.monotonic())
-            elif runner not in self._shared:
-                self._held_up[runner] = wake
-            return runner in self._shared
+            if self._exclusive_runner is None and not self._waiting_suspects:
+                self._waiting_runners.pop(runner, None)
+                self._shared_runs.setdefault(runner, time.monotonic())
+            elif runner not in self._shared_runs:
+                self._waiting_runners[runner] = wake
+            return runner in self._shared_runs
 
-    def exclude(self, runner: object, *, whole: bool) -> Turn:
-        """Turns a shared run into the exclusive one, if it is its turn. After WAIT the runner must ask again or ``leave``.
+    def request_exclusive_run(self, runner: object, *, whole: bool) -> Turn:
+        """Turns a shared run into the exclusive one, if it is its turn. After WAIT the runner must ask again or ``end_run``.
         Unless ``whole``, it does not wait for a run that is ``EXCLUSIVE_S`` old."""
         with self._lock:
-            self._shared.pop(runner, None)
-            self._suspects.add(runner)
-            if self._exclusive is not None:
+            self._shared_runs.pop(runner, None)
+            self._waiting_suspects.add(runner)
+            if self._exclusive_runner is not None:
                 return Turn.WAIT
-            if not self._shared:
-                self._suspects.remove(runner)
-                self._exclusive = runner
+            if not self._shared_runs:
+                self._waiting_suspects.remove(runner)
+                self._exclusive_runner = runner
                 return Turn.EXCLUSIVE
-            if whole or time.monotonic() - min(self._shared.values()) < EXCLUSIVE_S:
+            if whole or time.monotonic() - min(self._shared_runs.values()) < EXCLUSIVE_S:
                 return Turn.WAIT
-            self._suspects.remove(runner)
-            self._admit(runner)
+            self._waiting_suspects.remove(runner)
+            self._admit_waiting_runners(runner)
             return Turn.SHARED
 
-    def share(self, runner: object) -> None:
+    def make_run_shared(self, runner: object) -> None:
         """Turns the exclusive run into a shared one, if it is this runner's."""
         with self._lock:
-            if self._exclusive is runner:
-                self._admit(runner)
+            if self._exclusive_runner is runner:
+                self._admit_waiting_runners(runner)
 
-    def leave(self, runner: object) -> None:
+    def end_run(self, runner: object) -> None:
         """Ends the runner's run, of any kind. The poll thread calls this for an abandoned thread; it may be repeated."""
         with self._lock:
-            self._shared.pop(runner, None)
-            self._held_up.pop(runner, None)
-            self._suspects.discard(runner)
-            if self._exclusive is runner or (self._exclusive is None and self._held_up and not self._suspects):
-                self._admit()
+            self._shared_runs.pop(runner, None)
+            self._waiting_runners.pop(runner, None)
+            self._waiting_suspects.discard(runner)
+            if self._exclusive_runner is runner or (
+                self._exclusive_runner is None and self._waiting_runners and not self._waiting_suspects
+            ):
+                self._admit_waiting_runners()
 
-    def lapse_later(self, runner: object, worker: object, lapse: Lapse) -> None:
+    def schedule_lapse(self, runner: object, worker: object, lapse: Lapse) -> None:
         with self._lock:
-            if self._exclusive is runner:
-                self._lapsing = Lapsing(worker, lapse, time.monotonic() + EXCLUSIVE_S)
+            if self._exclusive_runner is runner:
+                self._scheduled_lapse = ScheduledLapse(worker, lapse, time.monotonic() + EXCLUSIVE_S)
 
-    def due(self, worker: object) -> Lapsing | None:
+    def find_due_lapse(self, worker: object) -> ScheduledLapse | None:
         """Returns the exclusive run if it is this worker's, and must lapse now."""
         with self._lock:
-            lapsing = self._lapsing
+            lapsing = self._scheduled_lapse
         return lapsing if lapsing is not None and lapsing.worker is worker and lapsing.at_s <= time.monotonic() else None
 
-    def lapse(self, lapsing: Lapsing) -> None:
+    def apply_lapse(self, lapsing: ScheduledLapse) -> None:
         """Turns that exclusive run into a shared one, unless it has ended. It is too old for other suspects to wait for."""
         with self._lock:
-            if self._lapsing is lapsing:
-                self._shared[self._exclusive] = lapsing.at_s - EXCLUSIVE_S
-                self._admit()
+            if self._scheduled_lapse is lapsing:
+                self._shared_runs[self._exclusive_runner] = lapsing.at_s - EXCLUSIVE_S
+                self._admit_waiting_runners()
 
-    def _admit(self, *runners: object) -> None:
-        """Ends the exclusive run, and lets all that were held up begin, with ``runners``."""
-        self._exclusive = self._lapsing = None
-        self._shared |= dict.fromkeys((*runners, *self._held_up), time.monotonic())
-        for wake in self._held_up.values():
+    def _admit_waiting_runners(self, *runners: object) -> None:
+        """Ends the exclusive run, and lets all that were waiting begin, with ``runners``."""
+        self._exclusive_runner = self._scheduled_lapse = None
+        self._shared_runs |= dict.fromkeys((*runners, *self._waiting_runners), time.monotonic())
+        for wake in self._waiting_runners.values():
             wake()
-        self._held_up.clear()
+        self._waiting_runners.clear()
 
 
-PROCESS = Isolation()
+PROCESS = SuspectIsolation()
 """Shared by all services and consumers of this process, since a crash ends them all."""

@@ -1,7 +1,8 @@
 """Starts a worker's threads when there is work for them, replaces those whose handler runs too long, and watches the abandoned
 ones.
 
-The poll thread uses this, and the monitor calls ``_call`` on any thread. Neither touches the threads' connections.
+The poll thread uses this, and the in-flight lock calls ``_wake_or_start_thread`` on any thread. Neither touches the threads'
+connections.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ from bothends.core.connection_loans import WITH_DJANGO
 from bothends.handling.transactions.delivery import log_fields
 from bothends.system import deadline
 from bothends.telemetry import logs
-from bothends.worker.connection_borrower import kind_of
-from bothends.worker.handler_thread import CrewThread, HandlerThread
+from bothends.worker.connection_borrower import connection_kind_of
+from bothends.worker.handler_thread import HandlerThread, PoolThread
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.loop_thread import LoopThread
 from bothends.worker.shared_state import SharedState
 from bothends.worker.work import Stall, TimedOut
 
-__all__ = ["ABANDONED_MAX", "EXIT_STUCK", "Crew"]
+__all__ = ["ABANDONED_MAX", "EXIT_STUCK", "ThreadPool"]
 
 ABANDONED_MAX = 4
 """Too many abandoned threads of one consumer are stuck from this number on."""
@@ -34,9 +35,9 @@ _REMEDY = "give the handlers' calls to other systems timeouts of their own"
 _log = logs.get("worker")
 
 
-class Crew:
-    """Python cannot end a thread, so only a new process frees what stuck handlers hold. ``exit`` ends this process. If it is
-    None, the process is the application's: the worker then takes no new work while too many threads are stuck."""
+class ThreadPool:
+    """Python cannot end a thread, so only a new process frees what stuck handlers have taken. ``exit`` ends this process. If it
+    is None, the process is the application's: the worker then takes no new work while too many threads are stuck."""
 
     def __init__(self, shared: SharedState, size: int, exit: Callable[[int], object] | None) -> None:
         self._shared = shared
@@ -45,52 +46,54 @@ class Crew:
         self._context = copy_context()
         """What threads inherit, such as Sentry's scopes: the poll thread's, though a handler's run may start them."""
         self._is_async = shared.config.consumer.is_async
-        self.threads: dict[int, CrewThread] = {}
-        """By place; one serves all places of coroutines. Guarded by the monitor's lock, like the next two."""
-        self._retired: list[CrewThread] = []
-        """Threads whose place a new one has, and that may not have ended yet."""
+        self.threads: dict[int, PoolThread] = {}
+        """By slot; one serves all slots of coroutines. Guarded by the in-flight lock, like the next two."""
+        self._retired: list[PoolThread] = []
+        """Threads whose slot a new one has, and that may not have ended yet."""
         self._error: BaseException | None = None
         self.problem: str | None = None
         """Why the worker takes no new work. Any thread may read it."""
-        self._abandoned: dict[CrewThread, float] = {}
+        self._abandoned: dict[PoolThread, float] = {}
         """Abandoned threads that have not ended, with the time from which each counts as stuck (monotonic seconds)."""
 
     def start(self, connections: int | None) -> None:
         """``connections`` is the setting."""
         shared = self._shared
         config = self._shared.config
-        shared.host.lender.join(connections, 1 if config.consumer.service.orm is None else WITH_DJANGO)
+        shared.host.lender.add_worker(connections, 1 if config.consumer.service.orm is None else WITH_DJANGO)
         has_use = bool(config.consumer.topics) and config.store.dialect.has_server
-        connects = has_use and shared.host.lender.is_first(kind_of(config.consumer))
-        with shared.monitor as in_flight:
-            shared.monitor.call = self._call
-            in_flight.news = True
+        connects = has_use and shared.host.lender.is_first_of_kind(connection_kind_of(config.consumer))
+        with shared.in_flight_lock as in_flight:
+            shared.in_flight_lock.on_news = self._wake_or_start_thread
+            in_flight.has_news = True
             if connects:
-                self._start(0, LoopThread(shared, connects=True) if self._is_async else HandlerThread(shared, 0, connects=True))
+                self._start_thread(
+                    0, LoopThread(shared, connects=True) if self._is_async else HandlerThread(shared, 0, connects=True)
+                )
 
     def close(self) -> None:
-        self._shared.host.lender.leave()
+        self._shared.host.lender.remove_worker()
 
     @property
     def error(self) -> BaseException | None:
-        """The error that has ended a thread, or kept one from starting."""
-        with self._shared.monitor:
+        """The error that has ended a thread, or prevented one from starting."""
+        with self._shared.in_flight_lock:
             return next(filter(None, (self._error, *(thread.error for thread in self.threads.values()))), None)
 
-    def _call(self, in_flight: InFlight) -> None:
+    def _wake_or_start_thread(self, in_flight: InFlight) -> None:
         """Wakes or starts the one thread that may get work now, or wakes all at a stop."""
         if in_flight.phase is not Phase.RUNNING:
             for one in self.threads.values():
                 one.wake()
-        elif (index := in_flight.next_place()) is not None:
+        elif (index := in_flight.next_slot()) is not None:
             index = 0 if self._is_async else index
             if (thread := self.threads.get(index)) is not None and not thread.has_retired:
                 thread.wake()
             elif in_flight.has_ready():
                 self._retired = [one for one in (*self._retired, thread) if one is not None and not one.has_ended()]
-                self._start(index, LoopThread(self._shared) if self._is_async else HandlerThread(self._shared, index))
+                self._start_thread(index, LoopThread(self._shared) if self._is_async else HandlerThread(self._shared, index))
 
-    def _start(self, index: int, thread: CrewThread) -> None:
+    def _start_thread(self, index: int, thread: PoolThread) -> None:
         try:
             self._context.run(thread.start)
         except RuntimeError as error:
@@ -100,14 +103,14 @@ class Crew:
 
     def join(self, until_s: float) -> bool:
         """Waits for the threads until this monotonic time. Returns whether all have ended."""
-        with self._shared.monitor:
+        with self._shared.in_flight_lock:
             threads = [*self.threads.values(), *self._retired]
         return all(thread.join(max(0.0, until_s - time.monotonic())) for thread in threads)
 
-    def watch(self) -> None:
+    def replace_overdue_threads(self) -> None:
         """Replaces the threads whose handler has run past its deadline."""
         shared = self._shared
-        with shared.monitor as in_flight:
+        with shared.in_flight_lock as in_flight:
             late = in_flight.time_out(time.monotonic(), deadline.left_s)
         for one in late:
             self._abandoned[self.threads[one.work.thread]] = time.monotonic() + _ENDS_WITHIN_S
@@ -118,19 +121,19 @@ class Crew:
                 abandoned=len(self._abandoned),
             )
         if self._abandoned:
-            self._count_stuck()
-        self.replace(late)
+            self._react_to_stuck_threads()
+        self.replace_threads(late)
 
-    def replace(self, late: Sequence[TimedOut]) -> None:
+    def replace_threads(self, late: Sequence[TimedOut]) -> None:
         """Gives each work to a new thread."""
         for one in late:
             old = self.threads[index := one.work.thread]
             assert isinstance(old, HandlerThread)
-            old.place.abandon()
-            with self._shared.monitor:
-                self._start(index, HandlerThread(self._shared, index, one))
+            old.slot.abandon()
+            with self._shared.in_flight_lock:
+                self._start_thread(index, HandlerThread(self._shared, index, one))
 
-    def _count_stuck(self) -> None:
+    def _react_to_stuck_threads(self) -> None:
         self._abandoned = {thread: stuck_at for thread, stuck_at in self._abandoned.items() if not thread.join(0)}
         now_s = time.monotonic()
         abandoned = len(self._abandoned)
@@ -142,8 +145,8 @@ class Crew:
             self._exit(EXIT_STUCK)
         elif too_many != (self.problem is not None):
             self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
-            with self._shared.monitor as in_flight:
-                in_flight.jam(None if self.problem is None else Stall(now_s, self.problem))
+            with self._shared.in_flight_lock as in_flight:
+                in_flight.set_stuck(None if self.problem is None else Stall(now_s, self.problem))
             if too_many:
                 _log.critical(
                     "too_many_handlers_stuck",

@@ -32,7 +32,7 @@ class Item(Struct, frozen=True, eq=False):
     partition: Partition
     assignment: int
     key: DispatchKey | None
-    """The key within which the record must keep its order."""
+    """The key within which the record must stay in order."""
     size: int
 
 
@@ -45,7 +45,8 @@ class Stall(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class Work:
-    """The records, or the leased key, that one thread has. Only ``InFlight`` changes it, except for ``transaction``."""
+    """A *work*: the records, or the leased key, that one thread has. Only ``InFlight`` changes it, except for
+    ``transaction``."""
 
     thread: int
     items: Sequence[Item] = ()
@@ -63,7 +64,7 @@ class Work:
     """The calls of ``ctx.once`` that run now."""
     stall: Stall | None = None
     names: Sequence[Name] = ()
-    """Those of ``items``, if the inbox tells each of them from its copies. Only then may a run outlast its partition."""
+    """The names of ``items``, if the inbox tells each of them from its copies. Only then may a run outlast its partition."""
     begun: bool = False
     """Whether user code has begun, which it does only while the partitions are this worker's."""
     void: str | None = None
@@ -81,7 +82,7 @@ class TimedOut(NamedTuple):
 
 
 class Duties(NamedTuple):
-    """What the host's threads must keep alive or report, as of one moment."""
+    """What the host's threads must renew or report, as of one moment."""
 
     sessions: tuple[Session, ...]
     leases: tuple[Lease, ...]

@@ -48,13 +48,13 @@ from bothends.versions import chain
 from bothends.worker.hooks import MakeUpgrade
 from bothends.worker.host import Host
 from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.in_flight_lock import Monitor
+from bothends.worker.in_flight_lock import InFlightLock
 from bothends.worker.maintenance import Maintenance
 from bothends.worker.queue_prefetch import SOON_S
-from bothends.worker.registration import Registration, check, claim, register
+from bothends.worker.registration import Registration, check_configuration, claim_group, register
 from bothends.worker.shared_state import SharedState
-from bothends.worker.suspect_isolation import PROCESS, Isolation
-from bothends.worker.thread_pool import Crew
+from bothends.worker.suspect_isolation import PROCESS, SuspectIsolation
+from bothends.worker.thread_pool import ThreadPool
 from bothends.worker.work import DispatchKey
 
 __all__ = ["Worker"]
@@ -65,15 +65,15 @@ ROOM = Room()
 _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
 """Reasons that blame a topic while one node of the broker restarts."""
 REVOKE_S = 2.0
-"""Seconds for which a partition is kept for its running batches, so that they can be acknowledged. Slower ones finish without
-it."""
+"""Seconds for which a revoked partition stays with this worker for its running batches, so that they can be acknowledged.
+Slower ones finish without it."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
 _QUIET_SHARE = 0.2
 """A busy poll lasts this share of the time in which no message has come, begun or ended, within the two limits above. Else
 thirty consumers that wait would take the interpreter from the few that run, and so wait ever longer."""
 _BACKLOG_S, _BACKLOG_POLL_S = 0.25, 0.05
 """Polls are rarer while handlers have so much to compute: each takes the interpreter from them."""
-_REST_S = 1.0
+_IDLE_SLEEP_S = 1.0
 """Seconds for which an idle poll thread sleeps at most, where its subscription can wake it."""
 _START_AGAIN_S = 0.5
 _FINISHING_SHARE = 0.1
@@ -84,14 +84,28 @@ _log = logs.get("worker")
 class Worker:
     """Consumes the messages of one consumer.
 
-    ``loop`` runs coroutine handlers. ``member`` is this worker's name for brokers with static membership. ``observe``
+    ``loop`` executes coroutine handlers. ``member`` is this worker's name for brokers with static membership. ``observe``
     gets the records of ``worker/events.py``. With ``by_message`` emitted events go into PostgreSQL's write-ahead log
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
-    For ``timed`` see ``BatchSizer``, for ``exit`` see ``Crew``, for ``succeeds`` see ``note_start``.
+    For ``timed`` see ``BatchSizer``, for ``exit`` see ``ThreadPool``, for ``succeeds`` see ``note_start``.
     ``upgrade`` takes over from an earlier release; see ``wiring.upgrade``.
     """
+
+    loop_count: int
+    """Grows as long as the poll thread is not stuck. Probes read it."""
+    idle_loop_count: int
+    """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
+    active_registration: Registration | None
+    """Set once it has joined its group."""
+    has_handed_over: bool
+    """Whether it stops, and another process may join its group under its name."""
+    _registration: Registration
+    """Set in ``_start_threads``, like the next three."""
+    _shared: SharedState
+    _maintenance: Maintenance
+    _thread_pool: ThreadPool
 
     def __init__(
         self,
@@ -105,7 +119,7 @@ class Worker:
         loop: asyncio.AbstractEventLoop | None = None,
         resources: object = None,
         observe: Callable[[object], None] | None = None,
-        isolation: Isolation = PROCESS,
+        isolation: SuspectIsolation = PROCESS,
         exit: Callable[[int], object] | None = None,
         by_message: bool = False,
         adopt: bool = False,
@@ -121,21 +135,17 @@ class Worker:
     ) -> None:
         self._make_upgrade = upgrade
         self.loop_count = 0
-        """Grows as long as the poll thread is not stuck. Probes read it."""
-        self.idle_turns = 0
-        """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
-        self.reads_as: Registration | None = None
-        """Set once it has joined its group."""
-        self.has_made_way = False
-        """Whether it stops, and another process may join its group under its name."""
-        self._succeeds = succeeds
-        self._retires = False
-        self._is_hurried = False
+        self.idle_loop_count = 0
+        self.active_registration = None
+        self.has_handed_over = False
+        self._is_successor = succeeds
+        self._is_retiring = False
+        self._has_stop_timeout_begun = False
         self.consumer = consumer
         self.store = store
         self.broker = broker
         self.host = host or Host(store)
-        self.host.expect(lease_s)
+        self.host.register_lease(lease_s)
         self.group = prefix + consumer.name
         self._prefix = prefix
         self._member = member
@@ -148,36 +158,20 @@ class Worker:
         self._timed = timed
         self._broker_id = ""
         self._topic_ids: dict[str, str] = {}
-        codecs = {event.codec for handler in consumer.handlers.values() for event in chain(handler.event, "up")} - {None}
-        self._registry = Registry(registry_url) if "avro" in codecs or (codecs and registry_url) else None
+        self._registry = _make_registry(consumer, registry_url)
         self._start_at = StartAt()
         self._loop = loop
         self._resources = resources
         self._isolation = isolation
         self._observe = observe or (lambda _: None)
-        self._room = room
+        self._parking_limit = room
         self._connections = connections
         self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
-        keeps_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
         reads_queues = any(queues_for(broker, topic) is not None for topic in consumer.topics)
-        self._runs_all_taken = reads_queues or consumer.at_most_once
-        self.monitor = Monitor(
-            InFlight(
-                self._thread_count,
-                consumer.batch_max,
-                acknowledged_first=consumer.at_most_once,
-                coroutines=consumer.is_async,
-                goes_back=keeps_positions and not consumer.at_most_once,
-                soon_s=max(SOON_S, transaction_s) if reads_queues else None,
-                bands=consumer.bands if consumer.reads_bands else (),
-            )
-        )
-        self._registration: Registration  # set in ``_start``, like the next three
-        self._shared: SharedState
-        self._maintenance: Maintenance
-        self._crew: Crew
+        self._must_finish_taken_records = reads_queues or consumer.at_most_once
+        self.in_flight_lock = InFlightLock(_make_in_flight(consumer, broker, self._thread_count, transaction_s, reads_queues))
         self._subscription: Subscription | None = None
-        self._moved_at = 0.0
+        self._last_activity_at = 0.0
         """When a message has last come or been acknowledged."""
         self._denied_until: float | None = None
         """When the broker's latest refusal counts as over. A member that may not read is still given partitions."""
@@ -190,14 +184,14 @@ class Worker:
         position. Stores any error for ``health`` before it raises it.
         """
         try:
-            self._run(stop, ready, stop_timeout_s)
+            self._register_and_consume(stop, ready, stop_timeout_s)
         except Exception as error:
             note_stop(self.store, self.group, error, self.host.connect_briefly)
             raise
 
-    def _run(self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float) -> None:
-        check(self.consumer, self.broker, self._registry, has_loop=self._loop is not None)
-        registration = self._when_there(
+    def _register_and_consume(self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float) -> None:
+        check_configuration(self.consumer, self.broker, self._registry, has_loop=self._loop is not None)
+        registration = self._retry_until_servers_answer(
             partial(
                 register,
                 self.consumer,
@@ -206,9 +200,9 @@ class Worker:
                 prefix=self._prefix,
                 adopt=self._adopt,
                 services=self._services,
-                go_on=partial(self._goes_on, stop),
+                go_on=partial(self._count_loop_and_continue, stop),
                 connect=self.host.connect,
-                succeeds=self._succeeds,
+                succeeds=self._is_successor,
                 make_upgrade=self._make_upgrade,
             ),
             stop,
@@ -216,58 +210,58 @@ class Worker:
         )
         if registration is None:
             return
-        self._start(registration)
+        self._start_threads(registration)
         try:
-            if self.consumer.schedule is not None:  # a job needs no broker: the chores thread brings its runs
-                self._maintenance.joined("", {})
+            if self.consumer.schedule is not None:  # a job needs no broker: the maintenance thread brings its runs
+                self._maintenance.note_joined("", {})
                 ready.set()
-                while self._goes_on(stop):
-                    self._watch_threads()
+                while self._count_loop_and_continue(stop):
+                    self._check_threads()
                     self._note_idle()
                     stop.wait(_IDLE_POLL_S)
                 return
-            self._when_there(self._subscribe, stop, self.broker.url, self.store.url)
+            self._retry_until_servers_answer(self._subscribe, stop, self.broker.url, self.store.url)
             ready.set()
-            rested = False
-            while self._goes_on(stop):
-                self._turn(waits=not rested)
-                rested = self._rest(stop)
-            stop_timeout_s -= self._finish_taken(stop_timeout_s)
+            has_slept = False
+            while self._count_loop_and_continue(stop):
+                self._poll_once(waits=not has_slept)
+                has_slept = self._sleep_while_idle(stop)
+            stop_timeout_s -= self._finish_taken_queue_messages(stop_timeout_s)
         except Exception:
-            self._maintenance.troubles.failed()
+            self._maintenance.stall_detector.note_worker_failed()
             raise
         finally:
-            self._drain(stop_timeout_s)
+            self._shut_down(stop_timeout_s)
 
     def problem(self) -> str | None:
         """Returns why this worker takes no messages although it runs, or None. Any thread may call it."""
-        return self._crew.problem if hasattr(self, "_crew") else None
+        return self._thread_pool.problem if hasattr(self, "_thread_pool") else None
 
     def retire(self) -> None:
-        """Stops as ``stop`` does, but ``stop_timeout_s`` begins only with ``hurry``. Any thread may call both."""
-        self._retires = True
-        if not self._runs_all_taken:
-            with self.monitor as in_flight:
+        """Stops as ``stop`` does, but ``stop_timeout_s`` begins only with ``begin_stop_timeout``. Any thread may call both."""
+        self._is_retiring = True
+        if not self._must_finish_taken_records:
+            with self.in_flight_lock as in_flight:
                 in_flight.stop()
 
-    def hurry(self) -> None:
-        self._is_hurried = True
+    def begin_stop_timeout(self) -> None:
+        self._has_stop_timeout_begun = True
 
     def needs_partitions(self) -> bool:
         """Returns whether this worker stays in its group until its last run has ended."""
         return bool(self.consumer.topics) and (self.consumer.at_most_once or not self.consumer.inbox)
 
-    def _goes_on(self, stop: threading.Event) -> bool:
+    def _count_loop_and_continue(self, stop: threading.Event) -> bool:
         self.loop_count += 1
-        return not stop.is_set() and not self._retires
+        return not stop.is_set() and not self._is_retiring
 
     # Starting
 
-    def _when_there(self, action: Callable[[], T], stop: threading.Event, *used: str) -> T | None:
+    def _retry_until_servers_answer(self, action: Callable[[], T], stop: threading.Event, *used: str) -> T | None:
         """Calls ``action`` until database and broker answer it. Returns None if ``stop`` is set before. An outage of the URLs
         ``used`` is then over."""
         refusals = Refusals(self.store, self.group, self.group, "the start of a worker", self.host.connect)
-        while self._goes_on(stop):
+        while self._count_loop_and_continue(stop):
             try:
                 done = action()
                 refusals.succeeded()
@@ -286,7 +280,7 @@ class Worker:
                 stop.wait(_START_AGAIN_S)
         return None
 
-    def _start(self, registration: Registration) -> None:
+    def _start_threads(self, registration: Registration) -> None:
         row = registration.row
         inherited = registration.inherited
         clock = self.host.clock
@@ -300,7 +294,7 @@ class Worker:
             self._lease_s,
             clock.now,
             random.random,
-            watch=clock.watch,
+            watch=clock.watch_for_silence,
             by_message=self._by_message,
             former_id_name=None if inherited is None else inherited.id_name(row.group),
             prefix=self._prefix,
@@ -316,41 +310,44 @@ class Worker:
         self._shared = SharedState(
             config,
             self.group,
-            self.monitor,
+            self.in_flight_lock,
             clock,
             self._isolation,
             self._loop,
             self._resources,
             self._observe,
             self.host,
-            self.host.new_wake(),
+            self.host.make_wake_event(),
         )
-        self._crew = Crew(self._shared, self._thread_count, self._exit)
-        self._maintenance = Maintenance(self._shared, self._room)
-        with self.monitor as in_flight:
+        self._thread_pool = ThreadPool(self._shared, self._thread_count, self._exit)
+        self._maintenance = Maintenance(self._shared, self._parking_limit)
+        with self.in_flight_lock as in_flight:
             in_flight.pause("operator", row.paused)
-        self.host.admit(self._maintenance)
-        self._crew.start(self._connections)
+        self.host.add_worker(self._maintenance)
+        self._thread_pool.start(self._connections)
 
     def _subscribe(self) -> None:
-        self._crew.watch()  # retries run while the broker is away
-        self._broker_id, self._start_at = claim(self._registration, self.consumer, self.store, self.broker, self.host.connect)
-        self._join()
-        self.reads_as = self._registration
+        self._thread_pool.replace_overdue_threads()  # retries run while the broker is away
+        self._broker_id, self._start_at = claim_group(
+            self._registration, self.consumer, self.store, self.broker, self.host.connect
+        )
+        self._join_group()
+        self.active_registration = self._registration
 
-    def _join(self) -> None:
+    def _join_group(self) -> None:
         consumer = self.consumer
         group = self._shared.config.group
         database = self._registration.database
-        self._maintenance.troubles.reads_queues = not self.broker.features.positions or any(map(queue_of, consumer.topics))
+        reads_queues = not self.broker.features.positions or any(map(queue_of, consumer.topics))
+        self._maintenance.stall_detector.reads_queues = reads_queues
         if (queues := queues_for(self.broker, consumer.topics[0])) is not None:
             self._subscription = queues.subscribe(
                 group,
                 consumer.topics,
                 ordered=consumer.ordered,
                 database=database,
-                assigned=self._assigned,
-                revoked=self._revoked,
+                assigned=self._on_partitions_assigned,
+                revoked=self._on_partitions_revoked,
             )
         else:
             subscribe: Callable[..., Subscription] = self.broker.subscribe
@@ -361,102 +358,104 @@ class Worker:
                 consumer.topics,
                 start=self._start_at,
                 member=self._member,
-                assigned=self._assigned,
-                revoked=self._revoked,
+                assigned=self._on_partitions_assigned,
+                revoked=self._on_partitions_revoked,
                 at_most_once=consumer.at_most_once,
                 database=database,
             )
-        self._tell_membership()
+        self._note_topic_ids()
 
-    def _tell_membership(self) -> None:
+    def _note_topic_ids(self) -> None:
         if self._subscription is not None:
             topic_ids = self._subscription.topic_ids()
             if anew := {topic for topic, id in topic_ids.items() if self._topic_ids.get(topic, id) != id}:
-                with self.monitor as in_flight:
-                    in_flight.made_anew(anew)
+                with self.in_flight_lock as in_flight:
+                    in_flight.note_topics_recreated(anew)
             self._topic_ids |= topic_ids
             self._start_at = replace(self._start_at, known=self._start_at.known.union(topic_ids))
-            self._maintenance.joined(self._broker_id, topic_ids)
+            self._maintenance.note_joined(self._broker_id, topic_ids)
 
     # Working
 
-    def _turn(self, *, waits: bool = True) -> None:
+    def _poll_once(self, *, waits: bool = True) -> None:
         subscription = self._subscription
         assert subscription is not None
-        self._acknowledge(subscription)
-        self._watch_threads()
-        self._balance(subscription)
+        self._acknowledge_settled(subscription)
+        self._check_threads()
+        self._pause_or_resume_partitions(subscription)
         for_one_thread = isinstance(subscription, QueueSubscription) and subscription.must_spare_keys()
-        with self.monitor as in_flight:
-            room = in_flight.room(now_s := time.monotonic(), for_one_thread=for_one_thread)
-            limits = in_flight.room_by_band(now_s, for_one_thread=for_one_thread)
-            quiet_s = now_s - max(self._moved_at, in_flight.handed_out_s) if len(in_flight) else math.inf
+        with self.in_flight_lock as in_flight:
+            room = in_flight.count_records_to_fetch(now_s := time.monotonic(), for_one_thread=for_one_thread)
+            limits = in_flight.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread)
+            quiet_s = now_s - max(self._last_activity_at, in_flight.handed_out_s) if len(in_flight) else math.inf
             wait_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s, in_flight.occupied_for_s() / 2), _IDLE_POLL_S)
-            if in_flight.computes_for_s() > _BACKLOG_S:
+            if in_flight.cpu_backlog_s() > _BACKLOG_S:
                 wait_s = max(wait_s, _BACKLOG_POLL_S)
-            must_go_back = in_flight.must_go_back()
-        if must_go_back:
+            must_rejoin = in_flight.take_rejoin_request()
+        if must_rejoin:
             _log.info("database_restarted", consumer=self.group, effect="the worker goes on from the stored positions")
-            self._join_anew()
+            self._rejoin_group()
             return
-        if not room and self.monitor.wait_for(lambda one: one.room(time.monotonic(), for_one_thread=for_one_thread), wait_s):
-            return  # to acknowledge first: a queue keeps a key's next message back until then
+        if not room and self.in_flight_lock.wait_for(
+            lambda one: one.count_records_to_fetch(time.monotonic(), for_one_thread=for_one_thread), wait_s
+        ):
+            return  # to acknowledge first: a queue withholds a key's next message until then
         if limits and isinstance(subscription, QueueSubscription):
             subscription.limit(limits)
         try:
             records = subscription.poll(room, wait_s if waits else 0.0)
         except PublishError as error:
-            self._begin_anew(error)
+            self._rejoin_after_error(error)
             return
         if self._denied_until is not None and time.monotonic() > self._denied_until:
             self._denied_until = None
             outages.back(self.broker.url, self.group)
         if records:
-            self._take_in(records)
+            self._queue_records(records)
             if isinstance(subscription, QueueSubscription):
                 sent_ms = records[-1].timestamp_ms
-                with self.monitor as in_flight:
-                    in_flight.took_from_queue(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
-                    oldest = in_flight.oldest_of_bands() or records[0]
-                self._maintenance.troubles.took(oldest, subscription.state(oldest.origin.topic))
+                with self.in_flight_lock as in_flight:
+                    in_flight.note_queue_age(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
+                    oldest = in_flight.find_oldest_band_record() or records[0]
+                self._maintenance.stall_detector.note_queue_message_age(oldest, subscription.state(oldest.origin.topic))
         else:
             self._note_idle()
 
-    def _rest(self, stop: threading.Event) -> bool:
+    def _sleep_while_idle(self, stop: threading.Event) -> bool:
         """Sleeps while there is nothing to read and nothing to watch. Returns whether it has. Each question whether that is
-        over counts as a turn."""
+        over adds to ``loop_count``."""
         subscription = self._subscription
-        return isinstance(subscription, LogSubscription) and subscription.rest(_REST_S, partial(self._is_needed, stop))
+        return isinstance(subscription, LogSubscription) and subscription.rest(_IDLE_SLEEP_S, partial(self._must_wake_up, stop))
 
-    def _is_needed(self, stop: threading.Event) -> bool:
-        with self.monitor as in_flight:
-            has_work = len(in_flight) or in_flight.unsettled() or (not in_flight.reads() and in_flight.partitions)
-        return not self._goes_on(stop) or bool(has_work)
+    def _must_wake_up(self, stop: threading.Event) -> bool:
+        with self.in_flight_lock as in_flight:
+            has_work = len(in_flight) or in_flight.unsettled_work() or (not in_flight.is_reading() and in_flight.partitions)
+        return not self._count_loop_and_continue(stop) or bool(has_work)
 
     def _note_idle(self) -> None:
-        """Counts it as getting on if nothing was there to read and nothing runs. A worker without partitions proves nothing."""
-        with self.monitor as in_flight:
-            if len(in_flight) or in_flight.unsettled():
+        """Counts it as progress if nothing was there to read and nothing runs. A worker without partitions proves nothing."""
+        with self.in_flight_lock as in_flight:
+            if len(in_flight) or in_flight.unsettled_work():
                 return
             is_between = in_flight.expects_more(time.monotonic())
-            self.idle_turns += in_flight.reads() and not is_between
+            self.idle_loop_count += in_flight.is_reading() and not is_between
             reads = bool(in_flight.partitions) or self.consumer.schedule is not None
         if reads and not is_between:
-            self._maintenance.troubles.idle()
+            self._maintenance.stall_detector.note_idle()
         else:
-            self._maintenance.troubles.excuse()
+            self._maintenance.stall_detector.reset_stall_timer()
 
-    def _take_in(self, records: list[Record]) -> None:
+    def _queue_records(self, records: list[Record]) -> None:
         if (inherited := self._registration.inherited) is not None:
             records = list(map(inherited.adapt_record, records))
         if self.consumer.reads_bands and any(one.origin.topic != self.consumer.bands[1] for one in records):
-            self._maintenance.troubles.took_by_priority()
-        keys = list(map(self._key_of, records))  # not under the lock, since a format's key is user code
-        with self.monitor as in_flight:
+            self._maintenance.stall_detector.note_priority_message()
+        keys = list(map(self._ordering_key_of, records))  # not under the lock, since a format's key is user code
+        with self.in_flight_lock as in_flight:
             in_flight.take_in(records, keys)
-        self._moved_at = time.monotonic()
+        self._last_activity_at = time.monotonic()
 
-    def _key_of(self, record: Record) -> DispatchKey | None:
+    def _ordering_key_of(self, record: Record) -> DispatchKey | None:
         consumer = self._shared.config.consumer
         key = record.key
         if consumer.format is not None and consumer.format.key is not None:
@@ -464,28 +463,28 @@ class Worker:
             key = key if message is None else message.key
         return None if key is None else (record.origin.topic, queue_key(key))
 
-    def _watch_threads(self) -> None:
-        for error in (self._crew.error, self._maintenance.error):
+    def _check_threads(self) -> None:
+        for error in (self._thread_pool.error, self._maintenance.error):
             if error is not None:
                 raise error
-        self._crew.watch()
+        self._thread_pool.replace_overdue_threads()
 
-    def _acknowledge(self, subscription: Subscription) -> None:
-        with self.monitor as in_flight:
+    def _acknowledge_settled(self, subscription: Subscription) -> None:
+        with self.in_flight_lock as in_flight:
             positions = in_flight.acknowledge()
         if positions:
             subscription.ack(positions)
-            self._moved_at = time.monotonic()
+            self._last_activity_at = time.monotonic()
 
-    def _balance(self, subscription: Subscription) -> None:
-        with self.monitor as in_flight:
-            pause, resume = in_flight.balance()
+    def _pause_or_resume_partitions(self, subscription: Subscription) -> None:
+        with self.in_flight_lock as in_flight:
+            pause, resume = in_flight.choose_partitions_to_pause_and_resume()
         if pause:
             subscription.pause(pause)
         if resume:
             subscription.resume(resume)
 
-    def _begin_anew(self, error: PublishError) -> None:
+    def _rejoin_after_error(self, error: PublishError) -> None:
         """Joins the group again after the broker took this member for dead, or the client broke. Messages in flight are
         delivered again, to any member."""
         if error.reason == "fenced" and self._member is not None:
@@ -495,52 +494,52 @@ class Worker:
         else:
             outages.lost(self.broker.url, self.group, error)
             self._denied_until = time.monotonic() + outages.SILENT_S if error.reason == "denied" else None
-        self._join_anew()
+        self._rejoin_group()
 
-    def _join_anew(self) -> None:
-        with self.monitor as in_flight:
-            in_flight.expire()
+    def _rejoin_group(self) -> None:
+        with self.in_flight_lock as in_flight:
+            in_flight.revoke()
         assert self._subscription is not None
         try:
             self._subscription.close()
         except PublishError as closing:
             _log.debug("subscription_not_closed", error=closing)
         time.sleep(_START_AGAIN_S)
-        self._join()
+        self._join_group()
 
     # Rebalances
 
-    def _assigned(self, partitions: Sequence[Partition]) -> None:
+    def _on_partitions_assigned(self, partitions: Sequence[Partition]) -> None:
         if self._denied_until is None:
             outages.back(self.broker.url, self.group)
-        with self.monitor as in_flight:
+        with self.in_flight_lock as in_flight:
             in_flight.assign(partitions)
         if self._subscription is not None:  # at once, or this very poll would bring records to a paused consumer
-            self._balance(self._subscription)
-        self._tell_membership()
+            self._pause_or_resume_partitions(self._subscription)
+        self._note_topic_ids()
         self._shared.wake.set()
 
-    def _revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
+    def _on_partitions_revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
         gone = set(partitions)
         until_s = time.monotonic() + REVOKE_S
-        with self.monitor as in_flight:
-            in_flight.give_up(gone)
+        with self.in_flight_lock as in_flight:
+            in_flight.drop_waiting_records(gone)
         if not lost and self._subscription is not None:
-            while self._is_busy(gone) and time.monotonic() < until_s:
+            while self._has_records_in_flight(gone) and time.monotonic() < until_s:
                 time.sleep(_BUSY_POLL_S)
-            self._acknowledge(self._subscription)
-        with self.monitor as in_flight:
-            in_flight.expire(partitions)
+            self._acknowledge_settled(self._subscription)
+        with self.in_flight_lock as in_flight:
+            in_flight.revoke(partitions)
 
-    def _is_busy(self, partitions: set[Partition] | None = None) -> bool:
-        with self.monitor as in_flight:
-            return in_flight.phase is not Phase.HALTED and in_flight.busy(partitions)
+    def _has_records_in_flight(self, partitions: set[Partition] | None = None) -> bool:
+        with self.in_flight_lock as in_flight:
+            return in_flight.phase is not Phase.HALTED and in_flight.has_records(partitions)
 
     # Stopping
 
-    def _finish_taken(self, stop_timeout_s: float) -> float:
-        """Takes no more from queues, and runs what was taken while handlers are quick: a message that is given back has used up
-        a delivery. Returns the seconds that this took."""
+    def _finish_taken_queue_messages(self, stop_timeout_s: float) -> float:
+        """Takes no more from queues, and handles what was taken while handlers are quick: a message that is given back has used
+        up a delivery. Returns the seconds that this took."""
         subscription = self._subscription
         began_s = time.monotonic()
         if not isinstance(subscription, QueueSubscription):
@@ -548,63 +547,65 @@ class Worker:
         subscription.stop_taking()
         most_s = _FINISHING_SHARE * stop_timeout_s
         while self._subscription is subscription:
-            with self.monitor as in_flight:
-                if time.monotonic() - began_s >= min(most_s, in_flight.finishes_in_s()):
+            with self.in_flight_lock as in_flight:
+                if time.monotonic() - began_s >= min(most_s, in_flight.time_to_finish_taken_s()):
                     break
                 was_empty = not len(in_flight)
-            self._turn()
-            with self.monitor as in_flight:
+            self._poll_once()
+            with self.in_flight_lock as in_flight:
                 if was_empty and not len(in_flight):
                     break
         return min(most_s, time.monotonic() - began_s)
 
-    def _drain(self, stop_timeout_s: float) -> None:
+    def _shut_down(self, stop_timeout_s: float) -> None:
         """Ends this worker, whatever fails meanwhile: its host may go on, and would report it as alive."""
         with ExitStack() as at_last:
-            at_last.callback(self.host.dismiss, self._maintenance)
+            at_last.callback(self.host.remove_worker, self._maintenance)
             at_last.callback(self._leave_group)
-            at_last.callback(self._halt, stop_timeout_s)
-            self._finish_runs(stop_timeout_s)
+            at_last.callback(self._abort_running_handlers, stop_timeout_s)
+            self._wait_for_running_handlers(stop_timeout_s)
 
-    def _finish_runs(self, stop_timeout_s: float) -> None:
+    def _wait_for_running_handlers(self, stop_timeout_s: float) -> None:
         """Lets running batches finish. Messages that no thread has begun are left to the other members of the group."""
-        halt_at_s, leave_at_s = math.inf, time.monotonic() + (0.0 if self._retires else REVOKE_S)
+        halt_at_s = math.inf
+        leave_at_s = time.monotonic() + (0.0 if self._is_retiring else REVOKE_S)
 
         def has_time() -> bool:
             nonlocal halt_at_s
             self.loop_count += 1
-            if self._is_hurried or not self._retires:
+            if self._has_stop_timeout_begun or not self._is_retiring:
                 halt_at_s = min(halt_at_s, time.monotonic() + stop_timeout_s)
             return time.monotonic() < halt_at_s
 
         has_time()
-        with self.monitor as in_flight:
+        with self.in_flight_lock as in_flight:
             in_flight.pause("stopping", True)
-        while self.consumer.at_most_once and self._is_busy() and has_time():
-            self._take_in(self._keep_membership())  # they are acknowledged already
+        while self.consumer.at_most_once and self._has_records_in_flight() and has_time():
+            self._queue_records(self._poll_to_stay_in_group())  # they are acknowledged already
             time.sleep(_BUSY_POLL_S)
-        with self.monitor as in_flight:
+        with self.in_flight_lock as in_flight:
             in_flight.stop()
-        while not self._crew.join(time.monotonic() + 2 * _BUSY_POLL_S) and has_time():
-            self._keep_membership()
+        while not self._thread_pool.join(time.monotonic() + 2 * _BUSY_POLL_S) and has_time():
+            self._poll_to_stay_in_group()
             if time.monotonic() >= leave_at_s:
-                self._make_way()
+                self._hand_over_to_other_workers()
 
-    def _halt(self, stop_timeout_s: float) -> None:
-        with self.monitor as in_flight:
+    def _abort_running_handlers(self, stop_timeout_s: float) -> None:
+        with self.in_flight_lock as in_flight:
             late = in_flight.halt()
-        self._crew.replace(late)
-        self._crew.join(time.monotonic() + rollback_s(stop_timeout_s))
-        self._crew.close()
+        self._thread_pool.replace_threads(late)
+        self._thread_pool.join(time.monotonic() + rollback_s(stop_timeout_s))
+        self._thread_pool.close()
 
-    def _make_way(self) -> None:
+    def _hand_over_to_other_workers(self) -> None:
         """Lets other workers go on with all keys but those of the last runs. It leaves a log's group, unless a run needs its
-        partition. A queue would only deliver the running messages again, so it keeps these, and gives back the others."""
+        partition. A queue would only deliver the running messages again, so it retains these, and gives back the others."""
         subscription = self._subscription
-        with self.monitor as in_flight:
-            needs_partitions, settled = in_flight.needs_partitions(), in_flight.acknowledge()
-            running = [item.record.origin for work in in_flight.unsettled() for item in work.items]
-            if self._retires:  # its last round, which gives them up, may be far off
+        with self.in_flight_lock as in_flight:
+            needs_partitions = in_flight.needs_partitions()
+            settled = in_flight.acknowledge()
+            running = [item.record.origin for work in in_flight.unsettled_work() for item in work.items]
+            if self._is_retiring:  # its last round, which gives them up, may be far off
                 in_flight.drop_waiting_keys()
         if subscription is not None and settled:
             subscription.ack(settled)
@@ -612,16 +613,16 @@ class Worker:
             subscription.keep_only(running)
         elif not needs_partitions:
             self._leave_group()
-        self.has_made_way = self._subscription is None or isinstance(subscription, QueueSubscription)
+        self.has_handed_over = self._subscription is None or isinstance(subscription, QueueSubscription)
 
-    def _keep_membership(self) -> list[Record]:
-        """Keeps this worker in the group while the last batches run. Returns records that still come."""
-        self._crew.watch()
+    def _poll_to_stay_in_group(self) -> list[Record]:
+        """Polls, so that this worker stays in the group while the last batches run. Returns records that still come."""
+        self._thread_pool.replace_overdue_threads()
         subscription = self._subscription
         if subscription is None:
             return []
-        self._acknowledge(subscription)
-        self._balance(subscription)
+        self._acknowledge_settled(subscription)
+        self._pause_or_resume_partitions(subscription)
         try:
             return subscription.poll(1, 0.0)
         except (PublishError, PositionLost, ConfigError) as error:
@@ -631,5 +632,24 @@ class Worker:
     def _leave_group(self) -> None:
         subscription, self._subscription = self._subscription, None
         if subscription is not None:
-            self._acknowledge(subscription)
+            self._acknowledge_settled(subscription)
             subscription.close()
+
+
+def _make_registry(consumer: Consumer, url: str | None) -> Registry | None:
+    """Returns a schema registry if the consumer's events need one, or can use the one at ``url``."""
+    codecs = {event.codec for handler in consumer.handlers.values() for event in chain(handler.event, "up")} - {None}
+    return Registry(url) if "avro" in codecs or (codecs and url) else None
+
+
+def _make_in_flight(consumer: Consumer, broker: Broker, slots: int, transaction_s: float, reads_queues: bool) -> InFlight:
+    stores_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
+    return InFlight(
+        slots,
+        consumer.batch_max,
+        acknowledged_first=consumer.at_most_once,
+        coroutines=consumer.is_async,
+        positions_in_database=stores_positions and not consumer.at_most_once,
+        soon_s=max(SOON_S, transaction_s) if reads_queues else None,
+        bands=consumer.bands if consumer.reads_bands else (),
+    )

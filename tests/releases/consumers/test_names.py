@@ -38,7 +38,7 @@ def test_positions_keep_their_form_until_the_topic_is_made_anew(old):
     assert old.effects() == [f"{old.topic}:0:1"]
 
     with old.working() as worker:
-        until(lambda: worker.monitor.wait_for(lambda in_flight: in_flight.partitions, 0))
+        until(lambda: worker.in_flight_lock.wait_for(lambda in_flight: in_flight.partitions, 0))
         old.broker.delete_topic(old.topic)
         old.broker.create_topic(old.topic, 1)
         old.publish("a")

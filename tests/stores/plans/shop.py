@@ -23,7 +23,7 @@ from bothends.web.access import Access, User
 from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
-from bothends.worker.heartbeat import Pulse
+from bothends.worker.heartbeat import Heartbeat
 from tests.verifying.ends import QUICK
 from tests.waiting import HANG_S, until
 
@@ -93,8 +93,8 @@ class Shop:
         for name, value in _SETTINGS.items():
             monkeypatch.setenv(f"BOTHENDS_{name}", value)
         self._urls, self._lives, self._runs, self._purged = (database, broker), itertools.count(), Counter(), set()
-        purge, begin = Purger._once, Pulse.__init__
-        monkeypatch.setattr(Pulse, "__init__", lambda one, *given: (begin(one, *given), setattr(one, "_every_s", 0.05))[0])
+        purge, begin = Purger._once, Heartbeat.__init__
+        monkeypatch.setattr(Heartbeat, "__init__", lambda one, *given: (begin(one, *given), setattr(one, "_every_s", 0.05))[0])
         monkeypatch.setattr(Purger, "_once", lambda purger, stop: (purge(purger, stop), self._purged.add(purger)))
         self.store = open_store(database)
         schema.apply(self.store)
