@@ -127,7 +127,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
             assert begun.wait(HANG_S)
             proxies.silence("database", "requests")
             go.set()
-            watched = clocks[-1].watch()
+            watched = clocks[-1].watch_for_silence()
             until(lambda: watched() is Silence.DATABASE)
             for _ in range(2):  # the second note of the process was begun in the silence
                 noted_s = clocks[-1]._process._last_s

@@ -236,9 +236,9 @@ class InboxConformance(Bench):
     ) -> None:
         """Fails: a running message is taken for a crash suspect once the connection that marked it is closed."""
         sessions = work.store.sessions.of("w1")
-        pulse = workers()
+        heartbeat = workers()
         lent = workers()
-        if (session := pulse.do(sessions.open(pulse.connection.driver, LEASE_S))) is None:
+        if (session := heartbeat.do(sessions.open(heartbeat.connection.driver, LEASE_S))) is None:
             return
         lent.do(work.store.inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
         lent.connection.close()
