@@ -77,7 +77,7 @@ def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path:
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])
         publisher.close(HANG_S)
         assert kinds() == []  # the first event after a quiet day
-        monkeypatch.setattr(status, "time", SimpleNamespace(time=lambda: time.time() + 3600))
+        monkeypatch.setattr("bothends.admin.lag.time", SimpleNamespace(time=lambda: time.time() + 3600))
         assert kinds() == ["stalled"]
         assert "crash suspect" in findings(status.read(console, None, status_hooks()), status_hooks())[0].fix
         shelf.sql("update {s}.consumers set paused = true")

@@ -5,8 +5,7 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import health
-from bothends.admin import status as module
+from bothends.admin import consumer_numbers, health, outbox_numbers
 from bothends.admin.status import consumer_status, outbox_status
 from bothends.admin.trace import trace
 from bothends.core.display import amount, size
@@ -40,7 +39,7 @@ def test_what_waits_by_topic_with_no_relay_alive(shelf: Shelf) -> None:
 
 
 def test_counts_stop(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "COUNT_MAX", 3)
+    monkeypatch.setattr(outbox_numbers, "COUNT_MAX", 3)
     shelf.outbox(5)
     found = shelf.run(outbox_status(shelf.admin))
     assert found["at_least"]
@@ -249,7 +248,7 @@ def test_what_is_wrong_with_a_slot(shelf: Shelf, slot: dict[str, object], wants:
 
 
 def test_rates_and_time_to_drain(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "_WINDOW_S", 60_000.0)
+    monkeypatch.setattr(outbox_numbers, "_WINDOW_S", 60_000.0)
     lanes = -1  # every bit
     snapshot = ", snapshot" if shelf.store.dialect.name == "postgresql" else ""
     value = ", pg_current_snapshot()" if snapshot else ""
@@ -294,7 +293,7 @@ def test_what_the_cursor_covers_does_not_wait(shelf: Shelf) -> None:
 
 
 def test_consumers(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "_WINDOW_S", 60_000.0)
+    monkeypatch.setattr(consumer_numbers, "_WINDOW_S", 60_000.0)
     shelf.consumer("inventory.idle", owner="")
     shelf.letter("m1", age_s=5_000)
     shelf.letter("m2", fingerprint="other")

@@ -26,6 +26,7 @@ from bothends import ConfigError, Service
 from bothends.admin import metrics, status
 from bothends.admin.console import Console
 from bothends.admin.health import findings, of_consumer, of_outbox
+from bothends.admin.lag import _add_lag
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.errors import Blame, PublishError
@@ -343,7 +344,7 @@ def _watch(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StallDetector, "store_current_trouble", counted)
     if Stage.current is None:
         clock = SimpleNamespace(monotonic=lambda: site.passed_s, time=lambda: time.time() + site.passed_s)
-        for module in ("worker.stall_detector", "telemetry.outages", "admin.status"):
+        for module in ("worker.stall_detector", "telemetry.outages", "admin.lag", "admin.outbox_numbers"):
             monkeypatch.setattr(f"bothends.{module}.time", clock)
         monkeypatch.setattr("bothends.telemetry.outages._outages", {})
         for name in ("maintenance._IDLE_S", "maintenance._OUTAGE_S", "worker._START_AGAIN_S"):
@@ -476,11 +477,11 @@ def test_a_trouble_that_nobody_clears_ends_unless_it_is_still_true(
 def test_restarts_are_no_progress(shelf: Shelf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shelf.consumer()
     shelf.sql("update {s}.consumers set started_at = {now}, seen_at = {in:day_s}", day_s=86_400)
-    monkeypatch.setattr(status, "_waited_s", lambda *_: 3_600.0)
+    monkeypatch.setattr("bothends.admin.lag._waited_s", lambda *_: 3_600.0)
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
     with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         broker.create_topic(TOPIC, 1)
-        status._add_lag(consumer, broker, [], patience_s=600)
+        _add_lag(consumer, broker, [], patience_s=600)
     assert [one.kind for one in of_consumer(consumer)] == ["stalled"]
 
 
@@ -495,7 +496,7 @@ def test_a_partition_that_the_broker_leaves_out_is_not_counted_as_empty(
         broker.create_topic(TOPIC, 2)
         whole = broker.lag("inventory.stock", [TOPIC])
         monkeypatch.setattr(broker, "lag", lambda *_: whole[:1])
-        status._add_lag(consumer, broker, [], patience_s=600)
+        _add_lag(consumer, broker, [], patience_s=600)
     [finding] = of_consumer(consumer)
     assert (consumer["lag"], finding.what.endswith("for 1 of its 2 partitions")) == (None, True)
 

@@ -12,6 +12,7 @@ from confluent_kafka import Producer
 
 from bothends.admin import resets, status
 from bothends.admin.console import Database
+from bothends.admin.lag import _add_lag
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.codecs import manifests
@@ -68,7 +69,7 @@ def stand_at(broker: Any, number: int) -> None:
 
 def consumer_status(shelf: Shelf, broker: Any) -> dict[str, Any]:
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
-    status._add_lag(consumer, broker, [], patience_s=60)
+    _add_lag(consumer, broker, [], patience_s=60)
     return consumer
 
 

@@ -79,7 +79,7 @@ def test_parked_messages_are_counted_beyond_their_default_limit(bothends, shelf,
     assert "\t10000+\t" in bothends("keys", "list")
     assert bothends.json("keys", "list")[0]["capped"] == ["waiting"]
     assert re.search(r"waiting +10000\+\n", bothends("keys", "show", "1", "--consumer", "stock"))
-    monkeypatch.setattr("bothends.admin.status.SCAN_MAX", 20)
+    monkeypatch.setattr("bothends.admin.consumer_numbers.SCAN_MAX", 20)
     assert bothends.json("status")["consumers"][0]["capped"] == ["parked"]
 
 

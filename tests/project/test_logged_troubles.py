@@ -10,6 +10,7 @@ LOGGING = ("worker", "relay", "brokers", "handling", "legacy", "verification", "
 FINDING = (
     "admin/failovers.py",
     "admin/health.py",
+    "admin/lag.py",
     "admin/status.py",
     "admin/troubles.py",
     "stores/refusals.py",

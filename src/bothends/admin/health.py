@@ -172,6 +172,13 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                 "slot_lost",
             )
         )
+    found += _of_topics(name, status)
+    return _with_troubles(name, status, found)
+
+
+def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
+    """Finds topics that take no events, and dead events."""
+    found = []
     for topic in status["topics"]:
         if topic.get("unavailable"):
             why = next(
@@ -196,7 +203,7 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                     "dead_events",
                 )
             )
-    return _with_troubles(name, status, found)
+    return found
 
 
 def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
@@ -284,11 +291,28 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
 def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> list[HealthFinding]:
     """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
+    found = [
+        *(_of_job(name, status) if "job" in status else _no_worker(name, status)),
+        *_position_lost(name, status),
+        *_shared(name, status),
+        *_dead_and_blocked(name, status),
+        *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in problems),
+        *_stalled(name, status),
+        *_misspelt(name, status),
+        *_duplicates(name, status["hours"]),
+        *_not_consuming(name, status),
+        *_topics_lost(name, status),
+    ]
+    return [
+        one._replace(owner=status["owner"], runbook=status.get("runbook") or "") for one in _with_troubles(name, status, found)
+    ]
+
+
+def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+    """Finds messages that wait, or may wait, while no worker is alive."""
     found = []
     waiting = (status["lag"] or 0) + (0 if status["held_keys"] == status["parked_keys"] else status["parked"])
-    if "job" in status:
-        found += _of_job(name, status)
-    elif waiting and not status["worker_alive"]:
+    if waiting and not status["worker_alive"]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]
         found.append(
@@ -316,20 +340,52 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
                 status["worker_seen_age_s"],
             )
         )
-    again = (
-        f"`bothends missing list --consumer {name}` names the lost events whose manifests have come"
-        if status.get("verified")
-        else "add what is missing again, from the business rows"
-    )
+    return found
+
+
+def _position_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+    """Finds a position whose records the broker has deleted."""
+    found = []
     if status.get("positions_lost"):
         found.append(
             HealthFinding(
                 name,
                 f"the broker no longer has its position in {', '.join(status['positions_lost'][:10])}: events may be lost",
-                f"`bothends consumers reset {name} --to earliest`, and {again}",
+                f"`bothends consumers reset {name} --to earliest`, and {_repair_of_loss(name, status)}",
                 "position_lost",
             )
         )
+    return found
+
+
+def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+    """Finds topics that were made anew in the last seven days."""
+    found = []
+    for lost in status["topics_lost"]:
+        found.append(
+            HealthFinding(
+                name,
+                f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
+                f"not handled are lost",
+                f"{_repair_of_loss(name, status)}; this stays for seven days"
+                + (", or until all is verified" if status.get("verified") else ""),
+                "topic_lost",
+            )
+        )
+    return found
+
+
+def _repair_of_loss(name: str, status: ConsumerStatus) -> str:
+    return (
+        f"`bothends missing list --consumer {name}` names the lost events whose manifests have come"
+        if status.get("verified")
+        else "add what is missing again, from the business rows"
+    )
+
+
+def _shared(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+    """Finds workers of several applications under one consumer's name."""
+    found = []
     if len(status["applications"]) > 1:
         found.append(
             HealthFinding(
@@ -340,6 +396,12 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
                 "consumer_shared",
             )
         )
+    return found
+
+
+def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+    """Finds dead letters that are not on hold, and keys that no retry will free."""
+    found = []
     if dead := status["dead"] - status["dead_on_hold"]:
         causes = status["fingerprints"] - status["fingerprints_on_hold"]
         found.append(
@@ -372,8 +434,12 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
                 status["key_ages_s"].get("schema"),
             )
         )
-    found += [HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in problems]
-    found += _stalled(name, status) + _misspelt(name, status) + _duplicates(name, status["hours"])
+    return found
+
+
+def _not_consuming(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+    """Finds a consumer that takes in nothing new, since it has parked too much or is paused."""
+    found = []
     if status["parked_full"]:
         found.append(
             HealthFinding(
@@ -396,19 +462,7 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
                 pause["age_s"] if pause else None,
             )
         )
-    for lost in status["topics_lost"]:
-        found.append(
-            HealthFinding(
-                name,
-                f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
-                f"not handled are lost",
-                f"{again}; this stays for seven days" + (", or until all is verified" if status.get("verified") else ""),
-                "topic_lost",
-            )
-        )
-    return [
-        one._replace(owner=status["owner"], runbook=status.get("runbook") or "") for one in _with_troubles(name, status, found)
-    ]
+    return found
 
 
 def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:

@@ -61,7 +61,7 @@ class SlotStatus(TypedDict):
     active: bool
     wal_status: str
     retained_bytes: int | None
-    temporary: bool | None
+    temporary: bool
 
 
 class LostSlot(TypedDict):

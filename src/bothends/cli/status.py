@@ -35,29 +35,53 @@ def status(
     """Show how many events wait and how old they are, how far consumers are behind, what runs for long, what is parked and
     dead, and when the backlog will be done."""
     with console(app or app_option) as found:
-        numbers, keeps = read(found, service, status_hooks()), any(one.outbox_keep is not None for one in found.app.services)
+        numbers = read(found, service, status_hooks())
+        keeps = any(one.outbox_keep is not None for one in found.app.services)
     if json:
         as_json(json_fields.of_status(dict(numbers)))
         return
     for outbox in numbers["outboxes"]:
         if "error" in outbox:
             say(f"outbox {outbox['name']}: {outbox['error']}")
-            continue
-        where = " for a relay" if outbox["debezium"] else "" if outbox["in_log_bytes"] is None else " in the table"
-        say(
-            f"outbox {outbox['name']}: {outbox['waiting']} waiting{where}, {outbox['held']} held, {outbox['dead']} dead, "
-            f"{outbox['delayed']} delayed; in {outbox['in_per_s']}/s, out {outbox['out_per_s']}/s, "
-            f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}"
-        )
-        _say_sources(outbox)
-        for trouble in outbox["troubles"]:
-            say(f"  {trouble['what']}")
-        table(
-            ("topic", "waiting", "oldest", "held", "dead"),
-            [[t["topic"], t["waiting"], duration(t["oldest_age_s"]), t["held"], t["dead"]] for t in outbox["topics"]],
-            empty=f"  nothing waits{where}",
-        )
+        else:
+            _say_outbox(outbox)
     say()
+    _say_consumers(numbers)
+    for consumer in numbers["consumers"]:
+        _say_details(consumer, app or app_option)
+    print_long_runs(numbers["consumers"], app or app_option)
+    _say_verified(numbers["consumers"], keeps=keeps)
+    for group, records in numbers["abandoned"].items():
+        say(
+            f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; "
+            f"if it is gone for good: bothends consumers forget {shlex.quote(group)}{app_options(app or app_option)}"
+        )
+    said = {f"{outbox['name']}: {outbox['error']}" for outbox in numbers["outboxes"] if "error" in outbox}
+    for problem in numbers["problems"]:
+        if problem not in said:
+            say(problem)
+    _note_warnings(numbers, app or app_option)
+
+
+def _say_outbox(outbox: OutboxStatus) -> None:
+    where = " for a relay" if outbox["debezium"] else "" if outbox["in_log_bytes"] is None else " in the table"
+    say(
+        f"outbox {outbox['name']}: {outbox['waiting']} waiting{where}, {outbox['held']} held, {outbox['dead']} dead, "
+        f"{outbox['delayed']} delayed; in {outbox['in_per_s']}/s, out {outbox['out_per_s']}/s, "
+        f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}"
+    )
+    _say_sources(outbox)
+    for trouble in outbox["troubles"]:
+        say(f"  {trouble['what']}")
+    table(
+        ("topic", "waiting", "oldest", "held", "dead"),
+        [[t["topic"], t["waiting"], duration(t["oldest_age_s"]), t["held"], t["dead"]] for t in outbox["topics"]],
+        empty=f"  nothing waits{where}",
+    )
+
+
+def _say_consumers(numbers: AppStatus) -> None:
+    """Prints the table of consumers, and names those that no worker of this application serves."""
     table(
         ("consumer", "lag", "handled/s", "drained", "parked keys", "parked", "held", "dead", "oldest dead", "owner"),
         [
@@ -87,43 +111,34 @@ def status(
         say(f"not declared in this application: {', '.join(names)}")
     for one in numbers["left_behind"]:
         say(f"{one['where']}: {one['what']}")
-    for consumer in numbers["consumers"]:
-        if job := consumer.get("job"):
-            say(
-                f"job {consumer['consumer']} ({job['schedule']}): last success {job['last_success'] or 'none'}, "
-                f"next {job['next']}" + (f"; open: {job['open']} {job['error']}".rstrip() if job["open"] else "")
-            )
-        for trouble in consumer["troubles"]:
-            say(f"{consumer['consumer']}: {trouble['what']}")
-        if consumer["parked_full"]:
-            say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
-        for run in consumer["exclusive"]:
-            say(
-                f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: its "
-                "process crashed repeatedly while it ran, so the other handlers there wait until it ends"
-            )
-        if ignored := [f"{one['type']} ({duration(one['age_s'])} ago)" for one in consumer["ignored_types"]]:
-            missing = consumer["never_received_types"]
-            say(
-                f"{consumer['consumer']} ignored types without a handler: {_some(ignored)}"
-                + (f"; never received: {_some(missing)}" if missing else "")
-            )
-            say(
-                "  to handle them once they have a handler: "
-                f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app or app_option)}"
-            )
-    print_long_runs(numbers["consumers"], app or app_option)
-    _say_verified(numbers["consumers"], keeps=keeps)
-    for group, records in numbers["abandoned"].items():
+
+
+def _say_details(consumer: ConsumerStatus, app: str | None) -> None:
+    """Prints what the table has no column for."""
+    if job := consumer.get("job"):
         say(
-            f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; "
-            f"if it is gone for good: bothends consumers forget {shlex.quote(group)}{app_options(app or app_option)}"
+            f"job {consumer['consumer']} ({job['schedule']}): last success {job['last_success'] or 'none'}, "
+            f"next {job['next']}" + (f"; open: {job['open']} {job['error']}".rstrip() if job["open"] else "")
         )
-    said = {f"{outbox['name']}: {outbox['error']}" for outbox in numbers["outboxes"] if "error" in outbox}
-    for problem in numbers["problems"]:
-        if problem not in said:
-            say(problem)
-    _note_warnings(numbers, app or app_option)
+    for trouble in consumer["troubles"]:
+        say(f"{consumer['consumer']}: {trouble['what']}")
+    if consumer["parked_full"]:
+        say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
+    for run in consumer["exclusive"]:
+        say(
+            f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: its "
+            "process crashed repeatedly while it ran, so the other handlers there wait until it ends"
+        )
+    if ignored := [f"{one['type']} ({duration(one['age_s'])} ago)" for one in consumer["ignored_types"]]:
+        missing = consumer["never_received_types"]
+        say(
+            f"{consumer['consumer']} ignored types without a handler: {_some(ignored)}"
+            + (f"; never received: {_some(missing)}" if missing else "")
+        )
+        say(
+            "  to handle them once they have a handler: "
+            f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app)}"
+        )
 
 
 def _say_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:

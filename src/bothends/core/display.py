@@ -7,12 +7,13 @@ import binascii
 import re
 from codecs import BOM_UTF8
 from collections.abc import Iterable
+from typing import overload
 
 import msgspec
 
 from bothends.errors import ConfigError
 
-__all__ = ["FRAME", "LIBRARY", "amount", "indented", "letters_of", "parse", "shown", "size", "users_line"]
+__all__ = ["FRAME", "LIBRARY", "amount", "indented", "letters_of", "parse", "rounded", "shown", "size", "users_line"]
 
 _PREFIX = "base64:"
 _INDENTATION_MAX = 300_000
@@ -85,3 +86,12 @@ def indented(body: bytes) -> str | None:
         return msgspec.json.format(body.removeprefix(BOM_UTF8), indent=2).decode()
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         return None
+
+
+@overload
+def rounded(value: float) -> float: ...
+@overload
+def rounded(value: None) -> None: ...
+def rounded(value: float | None) -> float | None:
+    """Rounds a rate or duration for the status: to three decimals, and from 10 on to one."""
+    return None if value is None else round(value, 3 if value < 10 else 1)

@@ -59,7 +59,7 @@ class LiveRelay(NamedTuple):
 
 
 class Slot(NamedTuple):
-    """A replication slot of the outbox. The last four fields are None if the server no longer has it."""
+    """A replication slot of the outbox. What only the server knows is None if it no longer has the slot."""
 
     name: str
     carries_messages: bool
@@ -67,7 +67,7 @@ class Slot(NamedTuple):
     active: bool | None
     wal_status: str | None
     retained_bytes: int | None
-    temporary: bool | None
+    temporary: bool
 
 
 def waiting(admin: AdminSteps, count_max: int, scan_max: int) -> Steps[list[Waiting]]:

@@ -1,0 +1,174 @@
+"""Asks brokers how far consumers are behind, for the status, and finds workers that have stalled."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from bothends.admin import bands, queues, troubles
+from bothends.admin.console import Database
+from bothends.admin.health import HealthFinding, unreachable
+from bothends.admin.status_types import (
+    ConsumerStatus,
+)
+from bothends.brokers.contract import Broker, Lag
+from bothends.core.capacity import drain_s
+from bothends.core.display import rounded
+from bothends.errors import BothendsError, PositionLost, PublishError
+from bothends.events import queue_of
+from bothends.service import Consumer
+from bothends.stores.consumers import (
+    SEEN_MAX,
+    STALLED_S,
+)
+from bothends.stores.troubles import Trouble
+
+__all__ = ["abandoned", "add_from_broker"]
+
+_LOOKED_MAX = 3
+
+
+def add_from_broker(
+    consumer: ConsumerStatus, declared: Consumer | None, database: Database, broker: Broker, unknown: list[HealthFinding]
+) -> None:
+    """Adds the lag of a consumer with topics, and what follows from it. Adds to ``unknown`` what the broker does not tell."""
+    add = _add_lag if broker.features.positions else _add_backlog
+    add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
+    if declared is None:
+        _advise_forgetting(consumer)
+    elif declared.bands:
+        _add_bands(consumer, declared, database, broker, unknown)
+
+
+def _advise_forgetting(consumer: ConsumerStatus) -> None:
+    """No command of this application creates the topics and queues of a consumer that it does not declare."""
+    for trouble in consumer["troubles"]:
+        if trouble["kind"] == "topic_unavailable":
+            trouble["fix"] = (
+                f"this application does not declare it. If it was removed, `bothends consumers forget {consumer['consumer']}`; "
+                "else check its topics in the application that does"
+            )
+
+
+def _add_bands(
+    consumer: ConsumerStatus, declared: Consumer, database: Database, broker: Broker, unknown: list[HealthFinding]
+) -> None:
+    try:
+        topics = database.ask(bands.unread(database.store.admin, consumer, declared))
+        consumer["troubles"] += map(troubles.as_json, bands.left_in(broker, consumer["group"], topics))
+        if consumer["lag"] and broker.features.positions and not topics and not consumer["positions_lost"]:
+            starving = bands.starving(broker, consumer["group"], declared, partial(_waited_s, broker))
+            consumer["troubles"] += map(troubles.as_json, starving)
+    except BothendsError as error:
+        unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
+
+
+def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
+    name = consumer["consumer"]
+    started = consumer["worker_seen_age_s"] is not None
+    try:
+        partitions = broker.lag(consumer["group"], consumer["topics"])
+        gaps = [gap for topic in consumer["topics"] if (gap := _left_out(broker, topic, partitions, needed=started))]
+    except BothendsError as error:
+        unknown.append(unreachable(name, f"the lag is unknown: {error}"))
+        return
+    consumer["positions_lost"] = [
+        f"{one.topic}[{one.partition}]"
+        for one in partitions
+        if one.position >= 0 and not one.has(one.position) and not consumer["worker_alive"]
+    ]
+    if gaps:
+        trouble = Trouble(
+            "topic_unavailable",
+            f"the lag is unknown: {', '.join(gaps)}",
+            "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills "
+            "a queue declares it. Unread messages of a deleted one are lost",
+        )
+        consumer["troubles"].append(troubles.as_json(trouble))
+        return
+    lags = [(one.topic, one.unread) for one in partitions]
+    consumer["lag"] = sum(lag for _, lag in lags)
+    # How many workers can share the lag: a partition has one reader, a queue any number.
+    consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
+    try:
+        _add_pace(
+            consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=not any(map(queue_of, consumer["topics"]))
+        )
+    except (PublishError, PositionLost) as error:
+        unknown.append(unreachable(name, f"its next record cannot be read: {error}"))
+
+
+def _add_backlog(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
+    try:
+        oldest_s = queues.backlog(consumer, broker)
+    except BothendsError as error:
+        unknown.append(unreachable(consumer["consumer"], f"the lag is unknown: {error}"))
+        return
+    if consumer["lag"] is not None or consumer.get("uncounted"):
+        _add_pace(consumer, patience_s, lambda: oldest_s, has_ages=consumer["lag"] == 0)
+
+
+def _add_pace(consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[], float], *, has_ages: bool) -> None:
+    """Adds when the backlog will be done. Finds workers that have had their time and handled nothing; the time runs from the
+    first of a series of starts. Without ``has_ages``, messages may wait of which ``oldest_s`` knows nothing."""
+    # Without a live worker, the recent rate does not predict when the backlog will be done.
+    rate = consumer["processed_per_s"] if consumer["worker_alive"] else 0.0
+    if consumer["lag"] is not None:
+        consumer["drain_s"] = drain_s(consumer["lag"], 0.0, rate)
+    if rate or consumer["paused"] or consumer["parked_full"]:
+        return
+    starts = troubles.series(consumer["start_ages_s"], patience_s)
+    progress_s = math.inf if consumer["progress_age_s"] is None else consumer["progress_age_s"]
+    still_s = starts[-1] if 0 < len(starts) < SEEN_MAX else progress_s  # of a longer series the first start is forgotten
+    if still_s <= patience_s:
+        return
+    restarts = len(starts) >= troubles.STARTS_MIN and starts[0] <= troubles.RECENT_S
+    if restarts and not has_ages:
+        waited_s = math.inf
+    else:
+        waited_s = oldest_s() if consumer["worker_alive"] else 0.0
+    if waited_s > patience_s:
+        consumer["stalled_s"] = rounded(min(waited_s, starts[-1] if restarts else still_s))
+        consumer["stalled_starts"] = len(starts) if restarts else None
+
+
+def _left_out(broker: Broker, topic: str, partitions: Sequence[Lag], *, needed: bool) -> str | None:
+    """Says what the broker has left out of its answer about a topic or queue. One that is not ``needed`` yet may be missing:
+    nothing waits in it, and the first start may create it."""
+    answered = sum(one.topic == topic for one in partitions)
+    if (queue := queue_of(topic)) is not None:
+        return None if answered or not needed else f"queue {queue} is missing"
+    found = broker.topic(topic)
+    if answered >= max(1, found.partitions) or (found.state == "missing" and not needed):
+        return None
+    why = {"missing": "is missing", "denied": "is denied", "no_leader": "has a partition without a leader"}
+    return f"topic {topic} " + why.get(found.state, f"has an answer for {answered} of its {found.partitions} partitions")
+
+
+def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
+    """Returns the age of the oldest next record in the partitions with the most lag. Lag alone says too little: it may be a
+    record that has just come, or the marker of a Kafka transaction."""
+    behind = sorted(
+        (-one.unread, one.topic, one.partition, max(one.position, one.low))
+        for one in partitions
+        if one.unread and queue_of(one.topic) is None
+    )
+    records = [
+        record
+        for _, topic, partition, offset in behind[:_LOOKED_MAX]
+        for record in broker.read(topic, partition=partition, offset=offset, max_records=1)
+    ]
+    return max((time.time() - record.timestamp_ms / 1000 for record in records if record.timestamp_ms > 0), default=0.0)
+
+
+def abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthFinding]) -> dict[str, int]:
+    """Returns consumer groups that belong to no consumer of the application, but keep the broker from removing records."""
+    found: dict[str, int] = {}
+    for broker in dict.fromkeys(brokers):
+        try:
+            found |= broker.abandoned()
+        except PublishError as error:
+            unknown.append(unreachable("abandoned groups", str(error)))
+    return {group: records for group, records in found.items() if group not in declared}

@@ -1,0 +1,159 @@
+"""Reads the numbers of one outbox for the status."""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+
+from bothends.admin import troubles
+from bothends.admin.status_types import (
+    DebeziumStatus,
+    OutboxCounts,
+    OutboxNumbers,
+    RelayStatus,
+    SlotStatus,
+    TopicStatus,
+)
+from bothends.core.capacity import drain_s, rate_per_s
+from bothends.core.capped_counts import at_least, capped_names
+from bothends.core.display import rounded
+from bothends.stores.common.debezium import debezium_status
+from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import losses, outbox_counts
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
+from bothends.stores.steps import Steps
+from bothends.stores.troubles import OUTBOX, noted, unreadable
+
+__all__ = ["outbox_status"]
+
+_RECENT_MAX = 1_000
+_WINDOW_S = 60.0
+
+
+def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
+    """Returns the waiting events of one outbox by topic, its rates in and out, and its live relays.
+
+    ``in_log_bytes`` is the write-ahead log that the slot of a ``relay_source="message"`` relay retains. The events in it
+    cannot be counted, and the time until they are published is unknown. ``debezium`` is None unless Debezium publishes.
+    """
+    topics, counts = yield from _count_events(admin)
+    rate_in, rate_out = yield from _rates(admin)
+    relays = yield from outbox_counts.live_relays(admin)
+    slots = [_slot(one) for one in (yield from outbox_counts.slots(admin))]
+    in_log = [one["retained_bytes"] or 0 for one in slots if one["carries"] == "messages" and one["wal_status"] != "missing"]
+    lost = yield from losses.of_slots(admin, _RECENT_MAX)
+    debezium, late = yield from debezium_status(admin, COUNT_MAX)
+    damaged = yield from unreadable(admin)
+    present = troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays else None)
+    ages = [one["oldest_age_s"] for one in topics if one["oldest_age_s"] is not None]
+    return {
+        **counts,
+        "oldest_age_s": rounded(max(ages, default=None)),
+        "in_per_s": rounded(rate_in),
+        "out_per_s": rounded(rate_out),
+        "in_log_bytes": sum(in_log) if in_log else None,
+        "debezium": _debezium(debezium["unconfirmed"]) if debezium else None,
+        "drain_s": None if in_log or debezium else rounded(drain_s(counts["waiting"], rate_in, rate_out)),
+        "topics": [{**one, "oldest_age_s": rounded(one["oldest_age_s"])} for one in topics],
+        "relays": [_relay(one) for one in relays],
+        "troubles": [*present, *map(troubles.as_json, [*late, *damaged])],
+        "slots": slots,
+        "slots_lost": [
+            {"at": at, "slot": slot, "why": why, "after": detail["after"], "until": detail["until"]}
+            for at, slot, why, detail in lost[:10]
+        ],
+    }
+
+
+def _relay(relay: outbox_counts.LiveRelay) -> RelayStatus:
+    return {
+        "name": relay.name,
+        "host": relay.host,
+        "pid": relay.pid,
+        "state": relay.state,
+        "detail": relay.detail,
+        "wants": relay.wants,
+        "source": relay.source,
+        "reason": relay.reason,
+        "up_s": round(relay.up_s, 1),
+        "lanes": relay.lanes,
+    }
+
+
+def _slot(slot: outbox_counts.Slot) -> SlotStatus:
+    return {
+        "slot": slot.name,
+        "carries": "messages" if slot.carries_messages else "rows",
+        "position": slot.position,
+        "active": bool(slot.active),
+        "wal_status": slot.wal_status or "missing",
+        "retained_bytes": slot.retained_bytes,
+        "temporary": slot.temporary,
+    }
+
+
+def _debezium(unconfirmed: int | None) -> DebeziumStatus:
+    found: DebeziumStatus = {"unconfirmed": None}
+    if unconfirmed is not None:
+        found["unconfirmed"] = at_least(unconfirmed, unconfirmed >= COUNT_MAX)
+        found["capped"] = capped_names(found)
+    return found
+
+
+def _count_events(admin: AdminSteps) -> Steps[tuple[list[TopicStatus], OutboxCounts]]:
+    """Returns the counts by topic, and those of the whole outbox. Once counting has stopped, any topic may have more."""
+    waiting = yield from outbox_counts.waiting(admin, COUNT_MAX, SCAN_MAX)
+    held = yield from outbox_counts.held(admin, COUNT_MAX)
+    more_wait = sum(one.events for one in waiting) >= COUNT_MAX or not all(one.is_whole for one in waiting)
+    no_held = at_least(0, sum(one.events for one in held) >= COUNT_MAX)
+
+    def topic_with(name: str, events: int, age_s: float | None) -> TopicStatus:
+        return {"topic": name, "waiting": at_least(events, more_wait), "held": no_held, "dead": no_held, "oldest_age_s": age_s}
+
+    topics = {one.topic: topic_with(one.topic, one.events, _age_s(one.oldest)) for one in waiting}
+    for topic, state, count, oldest in held:
+        row = topics.setdefault(topic, topic_with(topic, 0, None))
+        if state == "dead":
+            row["dead"] += count
+            continue
+        row["held"] += count
+        row["oldest_age_s"] = max(row["oldest_age_s"] or 0.0, _age_s(oldest) or 0.0)
+        if state == "unavailable":
+            row["unavailable"] = True
+    total = sum(one.events for one in waiting)
+    if more_wait:
+        total = max(total, (yield from outbox_counts.backlog(admin)))
+    due, later = yield from outbox_counts.delayed(admin)
+    counts: OutboxCounts = {
+        "waiting": at_least(total, more_wait),
+        "held": sum((one["held"] for one in topics.values()), no_held),
+        "dead": sum((one["dead"] for one in topics.values()), no_held),
+        "at_least": more_wait,
+        "delayed": due + later,
+        "delayed_due": due,
+        "capped": [],
+    }
+    counts["capped"] = capped_names(counts)
+    return [topics[name] for name in sorted(topics)], counts
+
+
+def _age_s(rfc3339: str | None) -> float | None:
+    """Returns the event's age by its own time, which the application's clock wrote. Only shown, never used for decisions.
+    A time before 1970 counts as that year."""
+    if not rfc3339:
+        return None
+    try:
+        return max(0.0, time.time() - max(0.0, datetime.fromisoformat(rfc3339).timestamp()))
+    except (ValueError, OverflowError, OSError):
+        return None
+
+
+def _rates(admin: AdminSteps) -> Steps[tuple[float, float]]:
+    out = yield from outbox_counts.recent_progress(admin, _RECENT_MAX)
+    rate_out = rate_per_s([age_s for age_s, _ in out], [published for _, published in out], window_s=_WINDOW_S)
+    came = yield from outbox_counts.recent_times(admin, _RECENT_MAX)
+    ages = sorted(age for age in map(_age_s, came) if age is not None)
+    rate_in = rate_per_s(ages, window_s=_WINDOW_S)
+    if not admin.dialect.keeps_published and len(came) < _RECENT_MAX:
+        rate_in = max(rate_in, rate_out)  # published rows are deleted: at least as many have come in
+    return rate_in, rate_out
