@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import causes, consumers, health
+from bothends.admin import causes, consumers, dead_letters, health
 from bothends.admin.console import Database
 from bothends.admin.status import consumer_status
 from bothends.errors import ConfigError
-from bothends.repairs import dead_letters, purge, redrive_jobs
+from bothends.repairs import purge, redrive_jobs
 from bothends.repairs.audit import Actor, audit
-from bothends.repairs.dead_letters import Filter
+from bothends.repairs.dead_letters import Filter, discard
 from bothends.repairs.errors import NotThere, TooSlow
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.stores.operations import dead_letter_rows
@@ -31,7 +31,7 @@ def test_the_migration_counts_what_is_there(shelf: Shelf) -> None:
         apply(shelf.store, 4)
         shelf.letter(f"old{round_}", age_s=3 * 86_400)
         shelf.letter(f"new{round_}", age_s=5 * 3600)
-        shelf.run(dead_letters.discard(shelf.admin, shelf.letter(f"gone{round_}", fingerprint="gone"), ANNA))
+        shelf.run(discard(shelf.admin, shelf.letter(f"gone{round_}", fingerprint="gone"), ANNA))
         apply(shelf.store)
         [cause] = shelf.run(causes.causes(shelf.admin))
         assert (cause["count"], sum(cause["trend"]), sum(cause["trend"][-7:-5])) == (2 * round_, round_, round_)
@@ -100,7 +100,7 @@ def test_pages_miss_nothing_while_letters_are_closed(shelf: Shelf) -> None:
     numbers = [shelf.letter(f"m{n}") for n in range(4)]
     shelf.sql("update {s}.dead_letters set position = 1")
     first = shelf.run(dead_letters.letters(shelf.admin, Filter(), limit=2))
-    shelf.run(dead_letters.discard(shelf.admin, numbers[1], ANNA))
+    shelf.run(discard(shelf.admin, numbers[1], ANNA))
     assert [one.id for one in first + shelf.run(dead_letters.letters(shelf.admin, Filter(), after=first[-1].cursor))] == numbers
     for steps in (
         dead_letters.letters(shelf.admin, Filter(), after="1_x"),

@@ -3,8 +3,9 @@
 import pytest
 
 from bothends.admin.causes import causes
+from bothends.admin.dead_letters import letters, show
 from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter, discard, letters, show
+from bothends.repairs.dead_letters import Filter, discard
 from bothends.repairs.errors import Refused
 from tests.admin.shelf import Shelf
 

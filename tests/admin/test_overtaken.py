@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from bothends.admin.dead_letters import letters
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.repairs.dead_letters import Filter, letters
+from bothends.repairs.dead_letters import Filter
 from bothends.repairs.redrive import Sorted, sort
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S

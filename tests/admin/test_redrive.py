@@ -5,10 +5,11 @@ import threading
 
 import pytest
 
+from bothends.admin.dead_letters import show
 from bothends.core.content_hash import content_hash
 from bothends.errors import ConfigError
 from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter, discard, edit, show
+from bothends.repairs.dead_letters import Filter, discard, edit
 from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import decision, redrive
 from bothends.repairs.redrive_jobs import advance, start

@@ -13,11 +13,12 @@ from typing import Any
 import pytest
 
 from bothends.admin.causes import causes
+from bothends.admin.dead_letters import letters, seen_now
 from bothends.brokers import open_broker
 from bothends.errors import ConfigError, Permanent
 from bothends.repairs import purge, redrive_jobs
 from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter, discard, letters, seen_now
+from bothends.repairs.dead_letters import Filter, discard
 from bothends.repairs.errors import NotThere
 from bothends.repairs.redrive import decision, redrive
 from bothends.repairs.redrive_jobs import advance, cancel, job, jobs, start

@@ -12,6 +12,7 @@ from confluent_kafka import Producer
 
 from bothends.admin import resets, status
 from bothends.admin.console import Database
+from bothends.admin.dead_letters import letters
 from bothends.admin.lag import _add_lag
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
@@ -19,7 +20,7 @@ from bothends.codecs import manifests
 from bothends.errors import ConfigError
 from bothends.message import RecordPosition
 from bothends.repairs.audit import Actor, consumer_row
-from bothends.repairs.dead_letters import Filter, letters
+from bothends.repairs.dead_letters import Filter
 from bothends.repairs.redrive import sort
 from bothends.repairs.topic_records import newest
 from bothends.stores import open_store

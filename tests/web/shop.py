@@ -18,11 +18,13 @@ import uvicorn
 from starlette.testclient import TestClient
 
 from bothends import Context, Service, event
+from bothends.admin import dead_letters
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.core.start_markers import Call
-from bothends.repairs import dead_letters, redrive_jobs
+from bothends.repairs import redrive_jobs
 from bothends.repairs.audit import Actor
+from bothends.repairs.dead_letters import Filter
 from bothends.stores import Store, kept_events
 from bothends.stores.rows import pack_headers
 from bothends.system.processes import this_process
@@ -127,7 +129,7 @@ class Shop:
         shelf.outbox(2)
         shelf.held(1, "dead")
         shelf.relay("relay-1", left_s=3600)
-        shelf.run(redrive_jobs.start(shelf.admin, dead_letters.Filter(ids=[3]), Actor("bob")))
+        shelf.run(redrive_jobs.start(shelf.admin, Filter(ids=[3]), Actor("bob")))
         self.values["seen"] = shelf.run(dead_letters.seen_now(shelf.admin))
         self.loss("lost1")
 

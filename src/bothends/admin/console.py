@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, TypeVar, cast
 
+from bothends.admin.dead_letters import owners
 from bothends.admin.names import as_declared
 from bothends.admin.time_limit import limited
 from bothends.app import App, load
@@ -19,7 +20,6 @@ from bothends.config.urls import mask
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
 from bothends.repairs.audit import Actor, os_user
-from bothends.repairs.dead_letters import owners
 from bothends.repairs.errors import NotThere, Refused
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store, schema

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from bothends.admin.console import Console
+from bothends.admin.dead_letters import record_of
 from bothends.asking.reply_rows import reply_row
 from bothends.codecs.requests import REPLY_TO, failure
 from bothends.config.resolving import need_source
@@ -13,7 +14,7 @@ from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
 from bothends.message import Record
 from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.dead_letters import edit, record_of
+from bothends.repairs.dead_letters import edit
 from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import redrive
 from bothends.service import Consumer

@@ -16,6 +16,7 @@ import typer
 
 from bothends.admin import causes, outbox
 from bothends.admin.console import Console, Database, actor, console
+from bothends.admin.dead_letters import LIST_MAX, letters, record_of, seen_now, show
 from bothends.admin.diffs import diff
 from bothends.admin.keys import later_versions
 from bothends.admin.redrive_preview import Preview, preview
@@ -43,9 +44,10 @@ from bothends.deprecated import json_fields
 from bothends.errors import ConfigError
 from bothends.repairs import redrive_jobs
 from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import LIST_MAX, DeadLetter, Filter, discard, edit, letters, record_of, seen_now, show
+from bothends.repairs.dead_letters import Filter, discard, edit
 from bothends.repairs.errors import NotThere
 from bothends.repairs.redrive import Decision, Outcome, decision, redrive, sort
+from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps, run
 
 __all__ = ["app"]

@@ -9,29 +9,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from bothends.errors import ConfigError
-from bothends.repairs.errors import NotThere, Refused, TooSlow
+from bothends.repairs.errors import NotThere
 from bothends.stores.consumers import Recorded, by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log
-from bothends.stores.operations.audit_log import audit_rows
-from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted, listed, named
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "COUNT_MAX",
-    "SCAN_MAX",
-    "Actor",
-    "NotThere",
-    "Refused",
-    "TooSlow",
-    "audit",
-    "audit_rows",
-    "consumer_row",
-    "counted",
-    "listed",
-    "named",
-    "os_user",
-]
+__all__ = ["Actor", "audit", "consumer_row", "os_user"]
 
 TEXT_MAX = 1_000
 

@@ -7,6 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from bothends.admin import causes, consumers, keys, outbox
+from bothends.admin.dead_letters import record_of, show
 from bothends.core.display import amount, parse
 from bothends.errors import ConfigError
 from bothends.repairs import dead_letters, redrive_jobs
@@ -92,7 +93,7 @@ def edit(visit: Visit, asked: inputs.Edit) -> Done:
     """Gives a dead letter another body, and may redrive it. Its id stays, and the audit row has both hashes."""
     database = visit.letters(asked.service, [asked.id])
     who = visit.actor(asked.reason)
-    new = edited(visit.console, *database.ask(dead_letters.record_of(database.store.admin, asked.id)), asked.body)
+    new = edited(visit.console, *database.ask(record_of(database.store.admin, asked.id)), asked.body)
 
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
         changed = yield from dead_letters.edit(admin, asked.id, new.body, who)
@@ -121,7 +122,7 @@ def _on_letter(
 
     def if_as_seen() -> Steps[tuple[str, bool]]:
         yield from dead_letters.locked(admin, asked.id)
-        if asked.version and asked.version != views.letter_version((yield from dead_letters.show(admin, asked.id))):
+        if asked.version and asked.version != views.letter_version((yield from show(admin, asked.id))):
             return _CHANGED, False
         return (yield from steps(admin))
 

@@ -18,13 +18,13 @@ from starlette.exceptions import HTTPException
 
 from bothends.admin import outlook, status
 from bothends.admin.console import Console, Database
+from bothends.admin.dead_letters import owners
 from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
 from bothends.admin.requests import command_findings
 from bothends.admin.status_types import ConsumerStatus
 from bothends.app import App
 from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import owners
 from bothends.repairs.errors import NotThere
 from bothends.web.access import User
 from bothends.web.answers import StatusWithTrends

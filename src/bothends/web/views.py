@@ -9,9 +9,9 @@ from contextlib import suppress
 from typing import Any
 
 from bothends.admin import causes as admin_causes
+from bothends.admin import dead_letters, trace
 from bothends.admin import keys as admin_keys
 from bothends.admin import outbox as admin_outbox
-from bothends.admin import trace
 from bothends.admin.console import Database
 from bothends.admin.consumers import workers
 from bothends.admin.redrive_preview import expired_requests, preview
@@ -20,10 +20,11 @@ from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
 from bothends.errors import ConfigError, hint
-from bothends.repairs import dead_letters, redrive_jobs
-from bothends.repairs.audit import audit_rows
+from bothends.repairs import redrive_jobs
+from bothends.repairs.dead_letters import Filter
 from bothends.repairs.errors import NotThere, TooSlow
 from bothends.repairs.redrive import sorting
+from bothends.stores.operations.audit_log import audit_rows
 from bothends.verification import missing_events
 from bothends.web import answers, inputs, resend
 from bothends.web.backend import Visit, missing_of
@@ -54,7 +55,7 @@ def causes(visit: Visit, asked: inputs.Listing) -> Data:
     for database, name in [visit.consumer(asked.consumer)] if asked.consumer else [(one, None) for one in visit.databases()]:
         admin = database.store.admin
         prefixes = visit.console.prefixes(database)
-        found += _causes(visit, database, dead_letters.Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
+        found += _causes(visit, database, Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
         jobs += [{"service": database.name, **row} for row in database.ask(redrive_jobs.jobs(admin, 10, prefixes))]
     return {
         "causes": sorted(found, key=lambda row: -row["count"]),
@@ -63,7 +64,7 @@ def causes(visit: Visit, asked: inputs.Listing) -> Data:
     }
 
 
-def _causes(visit: Visit, database: Database, wanted: dead_letters.Filter, limit: int) -> list[Data]:
+def _causes(visit: Visit, database: Database, wanted: Filter, limit: int) -> list[Data]:
     return [
         {"service": database.name, "runbook": _runbook(visit, row["consumer"]), **row}
         for row in database.ask_list(admin_causes.causes(database.store.admin, wanted, limit))
@@ -77,14 +78,14 @@ def _runbook(visit: Visit, consumer: str) -> str | None:
 
 def _cause(visit: Visit, asked: inputs.Cause) -> tuple[Database, str, Data | None]:
     database, name = visit.consumer(asked.consumer)
-    found = _causes(visit, database, dead_letters.Filter(consumer=name, fingerprint=asked.fingerprint), 100)
+    found = _causes(visit, database, Filter(consumer=name, fingerprint=asked.fingerprint), 100)
     return database, name, next((row for row in found if row["fingerprint"] == asked.fingerprint), None)
 
 
 def letters(visit: Visit, asked: inputs.CausePage) -> Data:
     """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
     database, name, cause = _cause(visit, asked)
-    wanted = dead_letters.Filter(consumer=name, fingerprint=asked.fingerprint)
+    wanted = Filter(consumer=name, fingerprint=asked.fingerprint)
     found = (
         database.ask(dead_letters.letters(database.store.admin, wanted, limit=asked.limit + 1, after=asked.after))
         if cause
@@ -112,7 +113,7 @@ def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
     admin = database.store.admin
     seen = database.ask(dead_letters.seen_now(admin))
     _, name, cause = _cause(visit, asked)
-    wanted = dead_letters.Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=seen)
+    wanted = Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=seen)
     first = database.ask(dead_letters.letters(admin, wanted, limit=inputs.IDS_MAX)) if cause else []
     parts = database.ask(preview(visit.console, admin, first, {}, _READ_MAX))
     count = len(first) if cause is None or asked.ids or len(first) < inputs.IDS_MAX else cause["count"]
@@ -145,9 +146,9 @@ def letter(visit: Visit, asked: inputs.Numbered) -> Data:
     admin = database.store.admin
     found = database.ask(dead_letters.show(admin, asked.id))
     body = database.ask(dead_letters.record_of(admin, asked.id))[1].value
-    waiting = database.ask(dead_letters.letters(admin, dead_letters.Filter(ids=[asked.id], states=("open", "discarded"))))
+    waiting = database.ask(dead_letters.letters(admin, Filter(ids=[asked.id], states=("open", "discarded"))))
     parts = database.ask(sorting(admin, visit.console.broker_of, waiting, _READ_MAX))
-    cause = dead_letters.Filter(consumer=found["consumer"], fingerprint=found["fingerprint"])
+    cause = Filter(consumer=found["consumer"], fingerprint=found["fingerprint"])
     others = [one.id for one in database.ask(dead_letters.letters(admin, cause, limit=2)) if one.id != asked.id]
     notes: list[str] = []
     return found | {
@@ -249,11 +250,7 @@ def key(visit: Visit, asked: inputs.OneKey) -> Data:
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
     found = database.ask(admin_keys.show(admin, name, parse(asked.key), topic=asked.topic))
-    holding = (
-        database.ask(dead_letters.letters(admin, dead_letters.Filter(ids=found["dead_letters"])))
-        if found["dead_letters"]
-        else []
-    )
+    holding = database.ask(dead_letters.letters(admin, Filter(ids=found["dead_letters"]))) if found["dead_letters"] else []
     return found | {"service": database.name, "version": key_version(found), "held_by": [one.as_json() for one in holding]}
 
 

@@ -10,9 +10,10 @@ from bothends.errors import Blame, PositionLost, PublishError
 from bothends.handling.running.once import effect_key
 from bothends.legacy.carry_over import CarryOver
 from bothends.message import Record, RecordPosition
-from bothends.repairs.audit import Actor, audit_rows
+from bothends.repairs.audit import Actor
 from bothends.repairs.redrive import redrive
 from bothends.stores.consumers import by_name, recorded
+from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.rows import EffectKey
 from bothends.stores.transactions import in_transaction
 from tests.releases.consumers.conftest import append, body, both_brokers, cloud_event

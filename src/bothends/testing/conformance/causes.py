@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import causes
-from bothends.repairs import dead_letters, redrive, redrive_jobs
+from bothends.admin import causes, dead_letters
+from bothends.repairs import redrive, redrive_jobs
+from bothends.repairs.dead_letters import Filter, discard, edit
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps
 from bothends.testing.clock import table
@@ -34,11 +35,11 @@ class CauseConformance(Bench):
         """Fails: the dashboard, metrics and alerts tell of dead letters that are gone, or miss some."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1", "m2", "m3", "m4"))
-        first, second, third, _ = (one.id for one in work.do(dead_letters.letters(admin, dead_letters.Filter())))
-        work.transact(dead_letters.edit(admin, first, b"[]", ACTOR))
+        first, second, third, _ = (one.id for one in work.do(dead_letters.letters(admin, Filter())))
+        work.transact(edit(admin, first, b"[]", ACTOR))
         assert _counts(work) == {"a": (4, 4)}
         work.transact(redrive.redrive(admin, first, ACTOR))
-        work.transact(dead_letters.discard(admin, second, ACTOR))
+        work.transact(discard(admin, second, ACTOR))
         assert _counts(work) == {"a": (2, 4)}
         work.transact(_die(work, consumer, "b", "m1", dead_letter=first))
         work.rows(f"delete from {table(work.store, 'dead_letters')} where id in ({second}, {third})")
@@ -87,7 +88,7 @@ class CauseConformance(Bench):
         """Fails: a second press of the button starts a second job, or a job takes dead letters that came later."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1", "m2"))
-        wanted = dead_letters.Filter(seen=work.do(dead_letters.seen_now(admin)))
+        wanted = Filter(seen=work.do(dead_letters.seen_now(admin)))
         work.transact(_die(work, consumer, "a", "m3"))
         (number,) = {work.transact(redrive_jobs.start(admin, wanted, ACTOR)) for _ in range(2)}
         assert work.do(redrive_jobs.due(admin)) == [number]

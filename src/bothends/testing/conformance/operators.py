@@ -8,15 +8,17 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.admin import causes, consumers, keys, status, trace
+from bothends.admin import causes, consumers, dead_letters, keys, status, trace
 from bothends.codecs.requests import Reply
 from bothends.core.relay_rules import Hold
 from bothends.errors import DuplicateEventId
 from bothends.relay.records import SEQ
-from bothends.repairs import dead_letters, purge, redrive
-from bothends.repairs.audit import Actor, audit_rows
+from bothends.repairs import purge, redrive
+from bothends.repairs.audit import Actor
+from bothends.repairs.dead_letters import Filter, discard, edit
 from bothends.repairs.errors import NotThere, Refused
 from bothends.stores.common import requests
+from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.rows import BlockedKey, EffectKey
 from bothends.testing.clock import earlier, table
 from bothends.testing.conformance.bench import KEY, LEASE_S, Bench, ManualRelay, Work, added, hash_of, message
@@ -38,7 +40,7 @@ class OperatorConformance(Bench):
             work.do(work.store.inbox.dead_letter(consumer, "team", [failed]))
             if holds:
                 work.do(work.store.inbox.park(consumer, [], [BlockedKey(KEY, "held", 0.0)]))
-        found = work.do(dead_letters.letters(work.store.admin, dead_letters.Filter(consumer=NAME)))
+        found = work.do(dead_letters.letters(work.store.admin, Filter(consumer=NAME)))
         return next(one.id for one in found if one.message_id == id)
 
     def queue(self, work: Work, consumer: int) -> list[str]:
@@ -96,13 +98,13 @@ class OperatorConformance(Bench):
         self.dies(work, consumer, "m2", reason="conflict")
         admin = work.store.admin
         for wanted, count in (
-            (dead_letters.Filter(), 2),
-            (dead_letters.Filter(ids=[number]), 1),
-            (dead_letters.Filter(fingerprint="f"), 2),
-            (dead_letters.Filter(reason="x"), 0),
-            (dead_letters.Filter(older_than_s=DAY_S), 0),
-            (dead_letters.Filter(prefixes=["shop."]), 2),
-            (dead_letters.Filter(prefixes=["other."]), 0),
+            (Filter(), 2),
+            (Filter(ids=[number]), 1),
+            (Filter(fingerprint="f"), 2),
+            (Filter(reason="x"), 0),
+            (Filter(older_than_s=DAY_S), 0),
+            (Filter(prefixes=["shop."]), 2),
+            (Filter(prefixes=["other."]), 0),
         ):
             assert len(work.do(dead_letters.letters(admin, wanted))) == count, wanted
         shown = work.do(dead_letters.show(admin, number))
@@ -141,7 +143,7 @@ class OperatorConformance(Bench):
         """Fails: a key waits for ever for a message that an operator has given up, or the message comes back."""
         number = self.dies(work, consumer, holds=True)
         self.park(work, consumer, message("m2"))
-        assert [work.transact(dead_letters.discard(work.store.admin, number, ACTOR)) for _ in range(2)] == [True, False]
+        assert [work.transact(discard(work.store.admin, number, ACTOR)) for _ in range(2)] == [True, False]
         assert (self.state(work, consumer, "m1"), self.queue(work, consumer)) == ("x", ["m2"])
         assert len(self.lease(work, consumer)) == 1
         assert self.process(work, consumer, "m1") == set()
@@ -150,7 +152,7 @@ class OperatorConformance(Bench):
         """Fails: a repaired message fails again with its old body, or copies of the original count as a conflict."""
         number = self.dies(work, consumer)
         admin = work.store.admin
-        assert [work.transact(dead_letters.edit(admin, number, b'{"a":1}', ACTOR)) for _ in range(2)] == [True, False]
+        assert [work.transact(edit(admin, number, b'{"a":1}', ACTOR)) for _ in range(2)] == [True, False]
         work.transact(redrive.redrive(admin, number, ACTOR))
         (head,) = work.do(work.store.inbox.heads(consumer, KEY, 1))
         assert (head.body, head.hash, head.dead_letter) == (b'{"a":1}', hash_of(b"{}"), number)
@@ -235,8 +237,8 @@ class PurgeConformance(Bench):
         self.process(work, consumer, "kept")
         with self.admitting(work, consumer, "dead", "open"):
             work.do(inbox.dead_letter(consumer, "", [message("dead", reason="permanent"), message("open", reason="permanent")]))
-        number = next(one.id for one in work.do(dead_letters.letters(admin, dead_letters.Filter())) if one.message_id == "dead")
-        work.transact(dead_letters.discard(admin, number, ACTOR))
+        number = next(one.id for one in work.do(dead_letters.letters(admin, Filter())) if one.message_id == "dead")
+        work.transact(discard(admin, number, ACTOR))
         for name, column in (("effects", "changed_at"), ("dead_letters", "changed_at"), ("audit", "at")):
             self.age(work, name, column, 40 * DAY_S)
         removed = purge.Purged()
@@ -253,7 +255,7 @@ class PurgeConformance(Bench):
             "trends": 0,
         }
         assert work.rows(f"select message_id from {table(work.store, 'effects')}") == [("kept",)]
-        assert [one.message_id for one in work.do(dead_letters.letters(admin, dead_letters.Filter()))] == ["open"]
+        assert [one.message_id for one in work.do(dead_letters.letters(admin, Filter()))] == ["open"]
 
     def test_a_request_keeps_its_first_reply(self, work: Work) -> None:
         """Fails: a caller gets a late reply, a second one, or that of another service's request."""

@@ -1,0 +1,120 @@
+"""Lists and shows dead letters. ``repairs/dead_letters.py`` changes them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from bothends.asking.reply_rows import is_over
+from bothends.codecs.requests import FAILED, REPLY_TO, Failed, Reply
+from bothends.core.display import shown
+from bothends.message import Record
+from bothends.repairs.dead_letters import Filter, hex_of, letter_of, no_such_letter, selection_of, split_mark
+from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import audit_log, dead_letter_rows, effect_rows, inbox_rows
+from bothends.stores.operations.dead_letter_rows import DeadLetter
+from bothends.stores.steps import Steps
+
+__all__ = ["LIST_MAX", "letters", "owners", "record_of", "seen_now", "show"]
+
+LIST_MAX = 10_000
+TEXT_MAX = 100_000
+"""Largest number of a body's bytes that are shown."""
+
+
+def seen_now(admin: AdminSteps) -> Steps[str]:
+    """Returns a mark of this moment, for ``Filter.seen``."""
+    moment = yield from dead_letter_rows.this_moment(admin)
+    return f"{moment.last_id}_{moment.at}"
+
+
+def letters(admin: AdminSteps, wanted: Filter, *, limit: int = 100, after: str | None = None) -> Steps[list[DeadLetter]]:
+    """Returns at most ``limit`` (10,000) dead letters, in the order in which their messages first failed. ``after`` is the
+    ``cursor`` of the last one on the page before."""
+    selection = yield from selection_of(admin, wanted)
+    last = None
+    if after:
+        position, id_ = split_mark(after, "[0-9]{1,18}")
+        last = position, int(id_)
+    return (yield from dead_letter_rows.page(admin, selection, limit=min(limit, LIST_MAX), after=last))
+
+
+def owners(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]:
+    """Returns the full name of each dead letter's consumer. Raises NotThere for the first id that is no dead letter."""
+    found = yield from dead_letter_rows.consumers_of(admin, ids)
+    for number in ids:
+        if number not in found:
+            raise no_such_letter(number)
+    return found
+
+
+def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
+    """Returns everything about one dead letter: body, headers, history, both hashes, audit rows and outside calls.
+
+    ``attempts`` counts the runs before it last became a dead letter. ``history`` has the failed runs of all times
+    (``HISTORY_MAX``). ``ended`` says how it was closed; None while it is open.
+    """
+    letter = yield from letter_of(admin, letter_id)
+    body, headers, history, hash_, edited, changed_at = yield from dead_letter_rows.contents_of(admin, letter_id)
+    audited = yield from audit_log.of_target(admin, f"dead letter {letter_id}")
+    effects = yield from effect_rows.details(admin, letter.inbox)
+    is_overdue = letter.state == "done" and REPLY_TO in dict(headers) and is_over(dict(headers), changed_at)
+    lapse = (yield from _lapse(admin, letter)) if is_overdue else None
+    return {
+        **letter.as_json(),
+        "body": _text(body),
+        "body_cut": len(body or b"") > TEXT_MAX,
+        "headers": [[name, _text(value)] for name, value in headers],
+        "ended": f"{changed_at}: {lapse}" if lapse else _ended(letter, changed_at),
+        "closed_late": lapse is not None,
+        "history": json.loads(history),
+        "hash": hex_of(hash_),
+        "edited_hash": hex_of(edited),
+        "audit": audited,
+        "effects": effects,
+    }
+
+
+def _lapse(admin: AdminSteps, letter: DeadLetter) -> Steps[str | None]:
+    """Says what became of a request that was done after its deadline. None if it was carried out: only its reply tells."""
+    if (result := (yield from inbox_rows.result_of(admin, letter.inbox))) is None:
+        return "it was past its deadline, and may not have been carried out; the inbox no longer tells"
+    try:
+        reply = msgspec.msgpack.decode(result, type=Reply)
+        has_expired = reply.type == FAILED and msgspec.json.decode(reply.body, type=Failed).reason == "expired"
+    except msgspec.DecodeError:  # no reply is stored
+        return None
+    return "the request was past its deadline, and was not carried out" if has_expired else None
+
+
+def _ended(letter: DeadLetter, changed_at: str) -> str | None:
+    match letter.state:
+        case "done":
+            how = f"the run after redrive {letter.redrives} succeeded" if letter.redrives else "it was handled without one"
+            return f"{changed_at}: {how}"
+        case "redriven":
+            return f"{changed_at}: redriven, it waits for its run"
+        case "discarded":
+            return f"{changed_at}: discarded"
+    return None
+
+
+def _text(value: bytes | None) -> str | None:
+    """Returns at most ``TEXT_MAX`` bytes: unchanged if they are printable text, else as base64."""
+    if value is None:
+        return None
+    part = bytes(value[:TEXT_MAX])
+    lines = part.decode("utf-8", "replace").split("\n")
+    if "\ufffd" not in lines[-1] and all(line.rstrip("\r").replace("\t", "").isprintable() for line in lines):
+        return "\n".join(lines)
+    return shown(part)
+
+
+def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record]]:
+    """Returns the consumer's name, and the record as it was delivered, with the body that the dead letter has now."""
+    if (found := (yield from dead_letter_rows.record_of(admin, letter_id))) is None:
+        raise no_such_letter(letter_id)
+    return found
