@@ -27,8 +27,6 @@ _HOST = "bothends.worker.host_connections"
 _LENDERS = ("HostConnections.leave", "GroupsConnection.run", "GroupsConnection.close")
 """These use a connection under a lock."""
 _BORROWER = "bothends.worker.connection_borrower"
-_BORROWER = "bothends.worker.connection_borrower"
-_BORROWER = "bothends.worker.connection_borrower"
 _ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")
 _TOLD_MAX = 3
 
@@ -98,53 +96,7 @@ def _follow_loans(module: ModuleType) -> None:
     )
 
 
-def _follow_loans(module: ModuleType) -> None:
-    take, close = (
-        module.ConnectionBorrower.take,
-        sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection,
-    )
-
-    def taking(borrower: Any) -> Any:
-        if (opened := take(borrower)) is not None:
-            vars(opened.connection)["_opened_by"] = _of_the_product()
-        return opened
-
-    def closing(lender: Any, pooled: Any) -> None:
-        vars(pooled.opened.connection)["_opened_by"] = None
-        close(lender, pooled)
-
-    module.ConnectionBorrower.take, sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection = (
-        taking,
-        closing,
-    )
-
-
-def _follow_loans(module: ModuleType) -> None:
-    take, close = (
-        module.ConnectionBorrower.take,
-        sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection,
-    )
-
-    def taking(borrower: Any) -> Any:
-        if (opened := take(borrower)) is not None:
-            vars(opened.connection)["_opened_by"] = _of_the_product()
-        return opened
-
-    def closing(lender: Any, pooled: Any) -> None:
-        vars(pooled.opened.connection)["_opened_by"] = None
-        close(lender, pooled)
-
-    module.ConnectionBorrower.take, sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection = (
-        taking,
-        closing,
-    )
-
-
 def _watch(module: ModuleType) -> None:
-    if module.__name__ == _BORROWER:
-        _follow_loans(module)
-    if module.__name__ == _BORROWER:
-        _follow_loans(module)
     if module.__name__ == _BORROWER:
         _follow_loans(module)
     if module.__name__ == _HOST:
