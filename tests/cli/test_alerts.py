@@ -107,6 +107,11 @@ def test_a_cause_is_told_once_then_when_it_is_old_and_not_on_hold(watch: Watch, 
     assert watch.after(60) == ["resolved inventory.stock/new_cause/aa", "resolved inventory.stock/old_dead_letter"]
 
 
+def test_a_consumer_that_gets_no_manifests_at_all_is_an_alert(watch: Watch) -> None:
+    troubles = [{"kind": "not_verified", "what": "none of the manifests of shop has come", "fix": "check the topics"}]
+    assert watch.after(0, troubles=troubles) + watch.after(60, troubles=troubles) == ["firing inventory.stock/not_verified"]
+
+
 @pytest.mark.parametrize("kind", ["unreachable", "tables"])
 def test_a_short_problem_is_not_told_and_a_database_that_cannot_be_read_ends_none(
     watch: Watch,

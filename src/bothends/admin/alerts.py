@@ -30,8 +30,6 @@ _BACKLOG_S = 10.0
 """An outbox counts as behind only if its oldest event has waited longer than this many seconds."""
 _PLAIN = str.maketrans("<>@", "‹›＠")
 """Keeps the text of an error from becoming a mention or a disguised link in a chat."""
-_OF_SOURCES = ("events_missing", "manifests_missing", "not_verified")
-"""Kinds of which a consumer may have one finding for each topic and source."""
 _log = logs.get("alerts")
 
 
@@ -108,10 +106,8 @@ class Alerts:
         )
 
     def _found(self, numbers: AppStatus) -> Iterator[_Alert]:
-        for finding in findings(numbers, self._hooks):
+        for finding in findings(numbers, StatusHooks()):  # the features' problems follow, each with its source
             settings = self._settings(finding.where)
-            if finding.kind in _OF_SOURCES:
-                continue
             if finding.kind != "dead_letters":
                 yield _Alert(finding, settings.alert_after_s)
             elif (age_s := finding.since_s or 0) >= settings.alert_dead_age_s:
