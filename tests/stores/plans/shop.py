@@ -30,6 +30,8 @@ from tests.waiting import HANG_S, until
 COUNTED = 100
 """Stands for each limit at which a count stops, so that tables of moderate size are far beyond it."""
 _LIMITS = ("COUNT_MAX", "SCAN_MAX", "_RECENT_MAX")
+_OPERATORS = ("bothends.admin.", "bothends.repairs.", "bothends.stores.operations.", "bothends.verification.")
+"""The packages whose modules have these limits."""
 _SHORT = QUICK | {
     "verification.manifest_writer.EVERY_S": 0.2,
     "codecs.manifests.HEARTBEAT_S": 1.0,
@@ -86,7 +88,7 @@ class Shop:
         monkeypatch.setattr("bothends.verification.missing_events._RECENT_MAX", COUNTED)
         for name, value in _SHORT.items():
             monkeypatch.setattr(f"bothends.{name}", value)
-        for module in [module for name, module in sys.modules.items() if name.startswith("bothends.admin.")]:
+        for module in [module for name, module in sys.modules.items() if name.startswith(_OPERATORS)]:
             for name in vars(module).keys() & _LIMITS:
                 monkeypatch.setattr(module, name, COUNTED)
         monkeypatch.setitem(counted.__kwdefaults__, "cap", COUNTED)
