@@ -1,4 +1,4 @@
-"""Lanes: who has which, simulated. The decisions are those of ``core.relaying``; time is the only thing that is made up."""
+"""Lanes: who has which, simulated. The decisions are those of ``core.relay_rules``; time is the only thing that is made up."""
 
 from __future__ import annotations
 

@@ -259,7 +259,7 @@ def test_database_urls_that_are_none(url: str) -> None:
         normal_database(url)
 
 
-def test_broker_urls() -> None:
+def test_a_broker_url_is_normalised_or_refused_without_showing_its_secret() -> None:
     assert normal_broker("KAFKA://a:1,b:2?acks=all") == "kafka://a:1,b:2?acks=all"
     with pytest.raises(ConfigError, match="kafka://") as caught:
         normal_broker("stomp://user:secret@h")

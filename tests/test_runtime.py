@@ -22,7 +22,7 @@ sys.stdin.read()
 """
 
 
-def test_it_is_made_for_the_user_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_runtime_directory_is_made_for_the_user_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     found = directory()
     assert found == tmp_path / "bothends"
@@ -30,7 +30,7 @@ def test_it_is_made_for_the_user_alone(tmp_path: Path, monkeypatch: pytest.Monke
     assert directory(str(tmp_path / "a" / "b")).is_dir()
 
 
-def test_one_that_others_can_write_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_runtime_directory_that_others_can_write_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     (tmp_path / "bothends").mkdir()
     (tmp_path / "bothends").chmod(0o777)

@@ -50,7 +50,7 @@ def test_nothing_is_found_where_nothing_is_wrong(ground: Ground) -> None:
     assert wrong(ground) == {}
 
 
-def test_a_loss(ground: Ground) -> None:
+def test_the_audit_notices_a_lost_event(ground: Ground) -> None:
     ground.db.execute("delete from effects_log where event_id = 'a2'")
     assert wrong(ground) == {"lost": 1}
 
@@ -61,12 +61,12 @@ def test_two_copies_of_one_effect(ground: Ground) -> None:
     assert wrong(ground) == {"double_effects": 2}
 
 
-def test_an_overtaking(ground: Ground) -> None:
+def test_the_audit_notices_an_event_out_of_order(ground: Ground) -> None:
     ground.db.execute("delete from effects_log where event_id = 'a2'")
     effect(ground, "a2", "a")
     assert wrong(ground) == {"order_violations": 1}
 
 
-def test_a_stranger(ground: Ground) -> None:
+def test_the_audit_notices_an_effect_of_an_event_that_was_never_written(ground: Ground) -> None:
     effect(ground, "never", "a")
     assert wrong(ground) == {"never_written": 1}

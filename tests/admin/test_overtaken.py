@@ -71,7 +71,7 @@ def test_a_held_key_is_ready_without_a_look(shelf: Shelf) -> None:
     assert judged(shelf, None) == (["a1", "b1"], [], 0)
 
 
-def test_without_a_broker_or_beyond_the_bound_it_counts_as_overtaken(shelf: Shelf, broker: Broker) -> None:
+def test_a_dead_letter_counts_as_overtaken_without_a_broker_or_beyond_the_bound(shelf: Shelf, broker: Broker) -> None:
     publish(broker, *[(b"x", f"x{n}") for n in range(2500)])
     shelf.letter("a1", b"k1", offset=0)
     assert judged(shelf, None) == ([], ["a1"], 1)

@@ -129,7 +129,7 @@ def test_batches_grow_while_they_are_quick_and_shrink_when_they_are_slow(shelf: 
     assert batches[:5] == [200, 400, 200, 100, 50]
 
 
-def test_it_stops_when_told(shelf: Shelf) -> None:
+def test_a_purge_stops_when_told(shelf: Shelf) -> None:
     fill(shelf, 1000, age_s=8 * DAY_S)
     fill(shelf, 1, age_s=400, prefix="busy")
     answers = iter([True, False])

@@ -18,7 +18,7 @@ from bothends.stores.steps import Sql
 from tests.admin.shelf import Shelf
 
 
-def test_an_empty_database(shelf: Shelf) -> None:
+def test_the_status_of_an_empty_database_is_empty(shelf: Shelf) -> None:
     found = shelf.run(outbox_status(shelf.admin))
     assert (found["waiting"], found["oldest_age_s"], found["drain_s"], found["relays"]) == (0, None, 0.0, [])
     assert shelf.run(consumer_status(shelf.admin)) == []
@@ -38,7 +38,7 @@ def test_what_waits_by_topic_with_no_relay_alive(shelf: Shelf) -> None:
     assert "bothends relay" in finding.fix
 
 
-def test_counts_stop(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_counts_stop_at_their_limit_and_say_so(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox_numbers, "COUNT_MAX", 3)
     shelf.outbox(5)
     found = shelf.run(outbox_status(shelf.admin))
@@ -292,7 +292,7 @@ def test_what_the_cursor_covers_does_not_wait(shelf: Shelf) -> None:
     assert {t["topic"]: t["waiting"] for t in found["topics"]} == {"x": 1}
 
 
-def test_consumers(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_status_of_consumers_shows_their_dead_letters_and_held_keys(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consumer_numbers, "_WINDOW_S", 60_000.0)
     shelf.consumer("inventory.idle", owner="")
     shelf.letter("m1", age_s=5_000)
@@ -362,7 +362,7 @@ def test_a_life_is_told_in_order_of_time(shelf: Shelf) -> None:
     ]
 
 
-def test_sizes() -> None:
+def test_sizes_are_shown_in_a_fitting_unit() -> None:
     assert [size(n) for n in (0, 999_400, 1_500_000, 999_900_000, 2_000_000_000)] == [
         "0 kB",
         "999 kB",
@@ -372,7 +372,7 @@ def test_sizes() -> None:
     ]
 
 
-def test_one_is_not_many(shelf: Shelf) -> None:
+def test_findings_use_the_singular_for_one(shelf: Shelf) -> None:
     assert [amount(n, "relay") for n in (0, 1, 2)] == ["0 relays", "1 relay", "2 relays"]
     shelf.outbox(1)
     shelf.letter("m1")

@@ -11,7 +11,7 @@ from tests.waiting import HANG_S, until
 
 
 @on("embedded")
-def test_it_is_carried_out_once_and_its_answer_is_found(here: Deployment) -> None:
+def test_a_request_is_carried_out_once_and_its_answer_is_found_after_three_deaths(here: Deployment) -> None:
     with subprocess.Popen(here.program("ask"), stdin=subprocess.PIPE, text=True) as caller:
         try:
             print("[7, 3600]", file=caller.stdin, flush=True)

@@ -125,7 +125,7 @@ def test_only_the_table_of_the_readme_is_replaced(results: Path) -> None:
     assert readme.read_text() == f"| first |\n\n## Speed\n\nBefore.\n\n{table}\nAfter.\n\n| last |\n"
 
 
-def test_without_results_it_says_so(results: Path) -> None:
+def test_without_results_the_page_says_to_measure_first(results: Path) -> None:
     with pytest.raises(SystemExit, match="measure first"):
         page.write(NAMES, results, results / "page.md")
 

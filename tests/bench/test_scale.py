@@ -114,7 +114,9 @@ def test_what_is_counted_is_ours(monkeypatch: pytest.MonkeyPatch) -> None:
     assert found["batch_of_100_trips"]["median"] < 100 * found["batch_of_1_trips"]["median"] / 2
 
 
-def test_without_the_other_results_it_says_what_to_measure(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_without_the_other_results_the_scale_benchmark_says_what_to_measure(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     monkeypatch.setattr(scale, "RESULTS", tmp_path)
     with pytest.raises(SystemExit, match="measure peers first"):
         scale._measured()

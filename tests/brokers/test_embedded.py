@@ -360,7 +360,7 @@ def has_members(broker: EmbeddedBroker, lease_s: float) -> bool:
 
 
 @pytest.mark.parametrize(("age_s", "alive"), [(0.0, True), (3.0, True), (4.5, False), (-60.0, False)])
-def test_leases(
+def test_a_member_is_alive_only_while_its_heartbeat_is_within_the_lease(
     broker: EmbeddedBroker, holder: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, age_s: float, alive: bool
 ) -> None:
     """A heartbeat in the future is one from before a restart of the machine."""

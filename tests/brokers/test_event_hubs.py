@@ -53,7 +53,7 @@ def hub(azure: EventHubs, patient: None, monkeypatch: pytest.MonkeyPatch) -> Ite
         ("servicebus.windows.net.example:9093", None),
     ],
 )
-def test_it_is_known_by_its_host_or_by_a_parameter(place: str, session_ms: object) -> None:
+def test_event_hubs_is_known_by_its_host_or_by_a_parameter(place: str, session_ms: object) -> None:
     settings = KafkaBroker(f"kafka://{place}")._settings  # no client is made
     assert settings.get("session.timeout.ms") == session_ms
     assert "event_hubs" not in settings

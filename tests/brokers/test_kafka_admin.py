@@ -51,7 +51,9 @@ def test_a_topic_can_be_used_as_soon_as_it_is_made(kafka: KafkaBroker, topic_pre
         assert kafka.topic(name).state == "missing"
 
 
-def test_so_can_one_that_another_client_has_just_made(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_topic_that_another_client_has_just_made_can_be_used_at_once(
+    kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The controller knows of the topic, and the broker learns of it two questions later."""
     stale, current = [TopicState("missing")] * 2, kafka.topic
     monkeypatch.setattr(kafka, "topic", lambda name: stale.pop() if stale else current(name))

@@ -44,7 +44,7 @@ def small_topic(kafka: KafkaBroker, name: str) -> str:
         (KafkaError._TIMED_OUT, Blame.BROKER, "timed_out"),
     ],
 )
-def test_blame(code: int, blame: Blame, reason: str) -> None:
+def test_each_error_of_the_client_gets_its_blame_and_reason(code: int, blame: Blame, reason: str) -> None:
     for failure in (KafkaError(code), KafkaException(KafkaError(code))):
         error = publish_error(failure, "topic 'x'")
         assert (error.blame, error.reason) == (blame, reason)

@@ -29,7 +29,7 @@ def refusal(url, topic):
             return str(error)
 
 
-def test_redis(redis_url, topic_prefix):
+def test_an_overwritten_note_in_redis_is_named_in_an_error(redis_url, topic_prefix):
     topic = f"{topic_prefix}odd"
     with closing(redis.Redis.from_url(redis_url.partition("?")[0])) as client:
         try:
@@ -45,7 +45,7 @@ def test_redis(redis_url, topic_prefix):
             client.hdel("bothends:groups", topic)
 
 
-def test_mqtt(mqtt_url, topic_prefix):
+def test_an_overwritten_note_in_mqtt_is_named_in_an_error(mqtt_url, topic_prefix):
     topic = f"{topic_prefix}odd"
     with plain(mqtt_url) as program:
         try:
@@ -56,7 +56,7 @@ def test_mqtt(mqtt_url, topic_prefix):
             program.publish(topic_note(topic), b"", retain=True)
 
 
-def test_rabbitmq(amqp_url, topic_prefix):
+def test_an_overwritten_note_in_rabbitmq_is_named_in_an_error(amqp_url, topic_prefix):
     topic = f"{topic_prefix}odd"
     with closing(open_broker(amqp_url)) as broker:
         notes = Notes(broker._records._session().connection)

@@ -297,7 +297,7 @@ def test_a_kept_console_notices_nothing_of_connections_that_were_cut_while_idle(
 
 
 @pytest.mark.needs("pgbouncer")
-def test_behind_a_pooler_it_polls_and_leaves_no_listener(
+def test_behind_a_pooler_the_broker_polls_and_leaves_no_listener(
     url: str, topic: str, monkeypatch: pytest.MonkeyPatch, pooled: Callable[..., str]
 ) -> None:
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)

@@ -81,7 +81,7 @@ def test_no_event_is_lost_to_an_exchange_that_is_declared_anew(
     assert values(log_of(rabbitmq, topic)) == [b"%d" % number for number in range(49)]
 
 
-def test_nor_if_another_relay_has_bound_it_again_before_the_confirmation(
+def test_no_event_is_lost_if_another_relay_binds_a_new_exchange_before_the_confirmation(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert records.append(numbered(topic, 0, 1), HANG_S) == {}

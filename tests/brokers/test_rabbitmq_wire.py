@@ -64,7 +64,7 @@ def test_a_record_is_published_with_the_bytes_that_pika_would_send(record: Outgo
 
 
 @pytest.mark.parametrize(("queue", "mandatory"), [(b"replies", True), (b"\xff", True), (b"amq.rabbitmq.reply-to.x", False)])
-def test_so_is_a_reply_to_a_queue(queue: bytes, mandatory: bool) -> None:
+def test_a_reply_to_a_queue_is_published_with_the_bytes_that_pika_would_send(queue: bytes, mandatory: bool) -> None:
     record = Outgoing(TO_QUEUES, None, b"{}", [*ENVELOPE, (REPLY_QUEUE, queue)])
     with patch("time.time_ns", return_value=1_790_000_000_123_000_000):
         assert wire.frames_of(record, 3, 7, FRAME_MAX) == (by_pika(record, mandatory), True)

@@ -84,7 +84,7 @@ def site(pg_database: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("refuser", ["broker", "database"])
-def test_a_relay(site: Site, refuser: str) -> None:
+def test_a_relay_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: Site, refuser: str) -> None:
     add(site.url, 0, 3)
     relay = Relay(site.desk.store, site.broker, settings=RelaySettings(lease_s=LONG_S), hooks=relay_hooks)
     with site.refusing(tables_of(site.url, "t")[0] if refuser == "broker" else "bothends.relays", relay.run) as mend:
@@ -97,7 +97,7 @@ def test_a_relay(site: Site, refuser: str) -> None:
     ("table", "kind"),
     [("bothends.consumers", "refused"), ("bothends_broker.owners", "refused"), ("bothends.group_positions", "worker_cut_off")],
 )
-def test_a_worker(site: Site, table: str, kind: str) -> None:
+def test_a_worker_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: Site, table: str, kind: str) -> None:
     publish(site.broker, site.desk, [("m1", "o1")], "t")
     with site.refusing(table, Worker(site.desk.consumer, site.desk.store, site.broker.grouped(site.desk.store)).run) as mend:
         assert site.is_told(kind)
@@ -106,7 +106,7 @@ def test_a_worker(site: Site, table: str, kind: str) -> None:
 
 
 @pytest.mark.parametrize("table", ["bothends.given_ids", "bothends_broker.segments"])
-def test_a_purge(site: Site, table: str) -> None:
+def test_a_purge_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: Site, table: str) -> None:
     sql(site.url, "update bothends_broker.segments set closes_at = now()")
     settings = replace(site.console.app.settings[site.desk.service.name], purge_grace_s=0.0, purge_interval_s=0.05)
     retentions = retentions_beside(site.console.app, site.desk.service)

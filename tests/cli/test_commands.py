@@ -371,13 +371,13 @@ def test_edit_opens_the_editor(bothends: Cli, shelf: Shelf, monkeypatch: pytest.
     assert "--body" in bothends.err
 
 
-def test_discard(bothends: Cli, shelf: Shelf) -> None:
+def test_a_dead_letter_is_discarded_only_once(bothends: Cli, shelf: Shelf) -> None:
     number = shelf.letter("m1")
     assert bothends("dead", "discard", str(number), *CHANGE) == "1 dead letter of inventory.stock discarded\n"
     assert bothends.json("dead", "discard", str(number), *CHANGE) == {"asked": 1, "discarded": 0}
 
 
-def test_keys(bothends: Cli, shelf: Shelf, project: Path) -> None:
+def test_the_commands_for_keys_list_and_change_held_keys(bothends: Cli, shelf: Shelf, project: Path) -> None:
     shelf.letter("m1")
     shelf.block()
     shelf.parked("m2")
@@ -418,7 +418,7 @@ def test_the_outbox_has_its_own(bothends: Cli, shelf: Shelf) -> None:
     assert "5" in bothends("dead", "list", "--outbox")
 
 
-def test_trace(bothends: Cli, shelf: Shelf) -> None:
+def test_trace_says_where_an_event_is_or_that_nothing_is_known(bothends: Cli, shelf: Shelf) -> None:
     [id_] = shelf.outbox(1)
     assert bothends.json("trace", id_)[0]["where"] == "outbox"
     assert "outbox" in bothends("trace", id_)

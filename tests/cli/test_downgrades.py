@@ -59,7 +59,7 @@ def test_what_is_lost_is_counted_whatever_the_version(bothends: Cli, store: Stor
         bothends("schema", "apply", "--to", str(now))  # up, or there already: nothing is asked
 
 
-def test_on_a_terminal_it_asks_first(bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_on_a_terminal_a_downgrade_asks_first(bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
     fill(shelf)
     asked: list[str] = []
     answers = iter([False, True])

@@ -55,7 +55,7 @@ def test_a_job_that_is_renamed_without_an_alias_keeps_health_red(bothends, shelf
 
 
 @pytest.mark.parametrize(("old", "service"), [("store.count", "store"), ("eu-inventory.count", "inventory")])
-def test_so_does_a_job_whose_service_or_prefix_is_renamed(bothends, shelf, project, old, service):
+def test_a_job_whose_service_or_prefix_is_renamed_is_reported_as_left_behind(bothends, shelf, project, old, service):
     (project / "shop.py").write_text(SHOP + JOB.format(more=""))
     start(shelf, old, service=service)
     leave_work(shelf, old)

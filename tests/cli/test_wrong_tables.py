@@ -54,7 +54,7 @@ def test_a_missing_column_is_named_and_is_no_outage(bothends):
     assert (finding["kind"], "but bothends_audit has no column detail; undo the change" in finding["what"]) == ("tables", True)
 
 
-def test_also_on_a_connection_that_is_kept(bothends):
+def test_a_missing_column_is_found_on_a_connection_that_stays_open(bothends):
     bothends("schema", "apply")
     bothends("topics", "create")
     with closing(Console(app.load("shop"))) as kept:

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from bothends.core.backoff import PAUSE_MAX_S, Breaker
 
 
-def test_it_opens_at_the_first_failure_and_closes_with_an_answer() -> None:
+def test_a_breaker_opens_at_the_first_failure_and_closes_with_an_answer() -> None:
     breaker = Breaker()
     assert not breaker.open
     assert not breaker.due(100.0)
@@ -31,7 +31,7 @@ def test_pauses_double_up_to_the_cap() -> None:
     assert pauses == [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0]
 
 
-def test_after_an_answer_it_begins_anew() -> None:
+def test_after_an_answer_a_breaker_begins_anew() -> None:
     breaker = Breaker()
     for _ in range(5):
         breaker.fail(0.0, 0.0, "")

@@ -31,7 +31,7 @@ def test_edges_of_draining(waiting: int, coming: float, going: float, left: floa
     assert drain_s(waiting, coming, going) == left
 
 
-def test_rates() -> None:
+def test_a_rate_is_counted_over_the_part_of_the_window_that_was_seen() -> None:
     assert rate_per_s([]) == 0
     assert rate_per_s([70, 80]) == 0
     assert rate_per_s([1, 2, 3, 70]) == pytest.approx(3 / 60)  # the window was seen whole

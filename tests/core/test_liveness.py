@@ -16,7 +16,7 @@ STILL = Heartbeat("a", 7, 4.0)
         pytest.param(60, [0, 20, 35], 35, id="one long gap is not enough"),
     ],
 )
-def test_it_takes_a_whole_lease_without_a_gap(lease_s, times, first):
+def test_a_session_is_frozen_only_after_a_whole_lease_was_watched_without_a_gap(lease_s, times, first):
     watch = SessionWatch(lease_s)
     assert next(now_s for now_s in times if watch.expired([STILL], now_s) == [STILL]) == first
 

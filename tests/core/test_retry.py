@@ -77,7 +77,7 @@ def test_a_policy_that_means_nothing_is_refused(wrong: dict[str, object]) -> Non
         Retry(**wrong)  # type: ignore[arg-type]
 
 
-def test_is_a_value() -> None:
+def test_a_retry_policy_is_an_immutable_value() -> None:
     assert Retry(permanent=[KeyError]) == Retry(permanent=(KeyError,))
     assert hash(Retry()) == hash(Retry())
     with pytest.raises(AttributeError):

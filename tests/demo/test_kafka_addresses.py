@@ -92,14 +92,14 @@ def test_a_version_that_the_broker_does_not_know_is_answered_in_the_oldest_forma
     assert got == answer(1, versions(LOWERED, False, error=35))
 
 
-def test_everything_else_passes_untouched() -> None:
+def test_the_answer_to_a_fetch_passes_untouched_even_if_it_looks_like_metadata() -> None:
     rewriter = Rewriter(moved)
     fetched = answer(5, metadata([("kafka-1", 9092)]))  # looks like one, but a fetch was asked
     assert both(rewriter, request(1, 17, 5), fetched) == fetched
 
 
 @given(st.lists(st.tuples(st.sampled_from([0, 1, 3]), st.binary(max_size=40)), max_size=8), st.data())
-def test_pieces_of_any_size_give_the_same(asked: list[tuple[int, bytes]], data: st.DataObject) -> None:
+def test_a_stream_is_rewritten_alike_in_pieces_of_any_size(asked: list[tuple[int, bytes]], data: st.DataObject) -> None:
     sent = b"".join(request(api, 8, n, b"\xff\xff" + rest) for n, (api, rest) in enumerate(asked))
     hosts = [("kafka-1", 9092)]
     answers = b"".join(answer(n, metadata(hosts) + rest if api == 3 else rest) for n, (api, rest) in enumerate(asked))

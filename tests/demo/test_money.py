@@ -17,7 +17,7 @@ def test_a_price_is_what_is_written(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "NaN", "Infinity", "1e3", "1,5", " 1", "1 ", "1_000", "--1", ".", "١", "1" * 40])
-def test_anything_else_is_refused(text: str) -> None:
+def test_a_price_that_is_no_plain_decimal_number_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="not a decimal number"):
         money.parse(text)
 

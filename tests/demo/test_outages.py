@@ -56,7 +56,7 @@ def test_one_file_after_another_is_away(files: list[Path], monkeypatch: pytest.M
     assert all(map(can_write, files))
 
 
-def test_it_can_be_ended_early_and_then_did_not_happen(files: list[Path]) -> None:
+def test_an_outage_that_is_ended_early_does_not_count(files: list[Path]) -> None:
     outage = LockOutage(files, seconds=3600)
     until(lambda: not can_write(files[0]))
     assert not outage.ended()

@@ -57,7 +57,7 @@ def test_people_get_a_table_and_no_json(capsys: pytest.CaptureFixture[str]) -> N
     assert err == ""
 
 
-def test_it_ends_with_what_was_survived_and_with_no_rate(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_report_ends_with_what_was_survived_and_with_no_rate(capsys: pytest.CaptureFixture[str]) -> None:
     """Orders per second would mostly measure restarts. Readers would take it for the speed of bothends."""
     with Display(as_json=False) as report:
         report.show(DemoResult(events=2000, kills=5, duplicates=1777, lost=1, double_effects=2))

@@ -95,6 +95,6 @@ def test_a_port_that_is_taken_is_said(tmp_path: Path) -> None:
         assert process.wait(HANG_S) == 2
 
 
-def test_it_never_runs_on_a_server(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_trouble_demo_never_runs_on_a_server(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.run(["demo", "--trouble", "--database", "postgresql://localhost/real"]) == 2
     assert "goes only with" in capsys.readouterr().err

@@ -97,7 +97,7 @@ def test_a_callback_that_relies_on_its_session_is_warned_of(tmp_path, pg_databas
     assert project.log().count("changes a setting outside of atomic()") == is_pooled
 
 
-def test_so_is_a_task_without_a_transaction(tmp_path, pg_database, pooled):
+def test_a_task_without_a_transaction_that_relies_on_its_session_is_warned_of(tmp_path, pg_database, pooled):
     with closing(Project(tmp_path, pg_database)) as project:
         project.settings(f"DATABASES['default'] = {database_of(pooled(pg_database, size=SESSIONS))!r}")
         project.settings(backend_with("{'atomic': False, 'results': True, 'unique': True}"))

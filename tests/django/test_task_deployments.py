@@ -52,7 +52,7 @@ def steps(project):
     return [name for name in effects(project) if not name.startswith("served")]
 
 
-def test_it_shows_its_progress_lets_a_migration_pass_and_begins_once_in_two_deployments(project):
+def test_a_long_task_shows_its_progress_lets_a_migration_pass_and_begins_once_in_two_deployments(project):
     prepare(project)
     id = value(project, "export.enqueue().id")
     status = f"export.get_result({id!r}).status"

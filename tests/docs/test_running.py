@@ -141,6 +141,6 @@ def test_what_should_not_end_and_does(tmp_path: Path) -> None:
         follow(tmp_path, "'''sh\nbothends run\n'''\n")
 
 
-def test_an_unknown_language(tmp_path: Path) -> None:
+def test_a_block_in_an_unknown_language_fails_its_page(tmp_path: Path) -> None:
     with pytest.raises(PageError, match="nobody knows how to run 'rust'"):
         follow(tmp_path, "'''rust\nfn\n'''\n")

@@ -72,7 +72,7 @@ async def test_a_dependency_of_your_own_around_the_transaction_commits_with_the_
         (["fastapi_inner_astack", "fastapi_function_astack", "route", "fastapi"], False),
     ],
 )
-async def test_without_private_keys_of_fastapi_it_commits_or_refuses(lite: Shop, hidden: list[str], commits: bool) -> None:
+async def test_without_private_keys_of_fastapi_a_route_commits_or_refuses(lite: Shop, hidden: list[str], commits: bool) -> None:
     """Hides the keys while the transaction begins. The first case is what FastAPI 0.118 to 0.120 have."""
     kept: dict[str, Any] = {}
 

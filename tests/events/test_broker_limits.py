@@ -196,7 +196,7 @@ def test_an_option_that_is_no_number_is_named(db: sqlite3.Connection) -> None:
 
 
 @pytest.mark.parametrize("large", [Fill(emit=300_000), Fill(reply=300_000)], ids=["emit", "reply"])
-def test_handlers_and_callers_meet_the_limit_too(large: Fill) -> None:
+def test_handlers_and_callers_meet_the_brokers_limit_on_size(large: Fill) -> None:
     shop = Service("shop", broker=SQS, replies="shop.replies")
 
     @shop.consumer("fills", retry=Retry(attempts=1)).handle(Fill)

@@ -92,7 +92,7 @@ class TestWriting:
         assert "content-type" not in dict(written(content_type=None))
 
     @pytest.mark.parametrize("version", [1, 99, 100, 2**31 - 1])
-    def test_versions(self, version: int) -> None:
+    def test_the_version_is_written_as_a_header(self, version: int) -> None:
         assert dict(written(version=version))["ce_dataversion"] == str(version).encode()
 
     def test_unknown_attributes_of_the_column_are_written_too(self) -> None:
@@ -180,7 +180,7 @@ class TestReadingBinary:
 
     @pytest.mark.parametrize("spoilt", [None, b"", b"\xff", b"a\0", b"a\nb", b"x" * 1025])
     @pytest.mark.parametrize(("name", "reason"), [("id", "no_id"), ("source", "undecodable"), ("type", "undecodable")])
-    def test_without_id_source_or_type_it_is_undecodable(self, name: str, reason: str, spoilt: bytes | None) -> None:
+    def test_a_record_without_id_source_or_type_is_undecodable(self, name: str, reason: str, spoilt: bytes | None) -> None:
         headers = [h for h in MINIMAL if h[0] != f"ce_{name}"] + ([(f"ce_{name}", spoilt)] if spoilt is not None else [])
         with pytest.raises(Undecodable, match=rf"record orders.events:2:3 has no CloudEvents {name} .*ForeignJson") as problem:
             from_record(record(headers))
@@ -222,7 +222,7 @@ class TestReadingBinary:
         message = from_record(record([*MINIMAL, ("ce_dataversion", version)]))
         assert (message.version, message.extensions) == (None, {"dataversion": version.decode()})
 
-    def test_specversion(self) -> None:
+    def test_a_missing_or_minor_specversion_is_read_and_another_major_one_is_refused(self) -> None:
         assert from_record(record(MINIMAL[1:])).id == "m1"
         assert from_record(record([("ce_specversion", b"1.9"), *MINIMAL[1:]])).id == "m1"
         with pytest.raises(Undecodable, match=r"'0\.3' is not understood"):
@@ -294,7 +294,7 @@ class TestReadingStructured:
             ({"data_base64": ""}, b""),
         ],
     )
-    def test_data(self, members: dict[str, Any], body: bytes | None) -> None:
+    def test_the_data_of_a_structured_event_becomes_its_body(self, members: dict[str, Any], body: bytes | None) -> None:
         assert from_record(structured({**EVENT, **members})).body == body
 
     @pytest.mark.parametrize(
@@ -323,7 +323,7 @@ class TestReadingStructured:
             from_record(structured(event))
         assert raised.value.reason == "undecodable"
 
-    def test_without_id(self) -> None:
+    def test_a_structured_event_without_an_id_is_undecodable(self) -> None:
         for broken in (structured({**EVENT, "id": ""}), record([("content-type", b"application/cloudevents+json")], None)):
             with pytest.raises(Undecodable) as problem:
                 from_record(broken)

@@ -344,7 +344,7 @@ def test_dicts_write_exact_values_in_their_json_form() -> None:
         ([[float("inf")]], r"body\[0\]\[0\]: NaN"),
     ],
 )
-def test_dicts_are_checked_too(body: Any, place: str) -> None:
+def test_values_in_a_dict_are_checked_and_refused_by_their_place(body: Any, place: str) -> None:
     with pytest.raises(InvalidEvent, match=place.replace("[0]", r"\[0\]") if "\\[" not in place else place):
         encode(body)
 

@@ -262,7 +262,7 @@ class TestTopicsAndVersions:
         assert make(topic="A.b_c-9").topic == "A.b_c-9"
 
     @pytest.mark.parametrize("version", [0, -1, True, "1", 1.0, 2**31])
-    def test_versions(self, version: Any) -> None:
+    def test_an_invalid_version_is_refused(self, version: Any) -> None:
         with pytest.raises(InvalidEvent, match=r"^version "):
             make(version=version)
 
@@ -348,7 +348,7 @@ class TestDue:
             (timedelta.min, None),
         ],
     )
-    def test_delays(self, delay: timedelta, seconds: float | None) -> None:
+    def test_a_delay_is_stored_as_seconds_and_not_as_a_time(self, delay: timedelta, seconds: float | None) -> None:
         made = make(delay=delay)
         assert (made.deliver_at, made.delay_s) == (None, seconds)
 

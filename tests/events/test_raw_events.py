@@ -27,7 +27,7 @@ def test_the_declaration_counts() -> None:
     assert made.content_type == "application/xml"
 
 
-def test_round_trip() -> None:
+def test_a_raw_event_is_decoded_to_the_same_bytes_and_class() -> None:
     codec = codec_for(OrderImported)
     back = decode(codec.encode(OrderImported(BODY)), describe(OrderImported))
     assert isinstance(back, OrderImported)

@@ -219,6 +219,6 @@ def garage(session: Session) -> list[OrderPlaced | OrderCancelled]:
     [(inventory, shelves), (payments, accounts), (delivery, garage)],
     ids=["inventory", "payments", "delivery"],
 )
-def test_it_ends_alike_whatever_dies(service: Service, start: Callable[[Session], Sequence[object]]) -> None:
+def test_each_service_ends_alike_whatever_dies(service: Service, start: Callable[[Session], Sequence[object]]) -> None:
     report = explore(service, start=start, modules=[__name__])
     assert report, str(report)

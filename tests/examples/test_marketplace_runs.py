@@ -25,10 +25,10 @@ def play(*arguments: str) -> None:
 
 
 @pytest.mark.timeout(900)
-def test_on_files_under_kills() -> None:
+def test_the_marketplace_runs_on_files_under_kills() -> None:
     play("--kill")
 
 
 @pytest.mark.timeout(900)
-def test_on_servers(postgresql_url: str, amqp_url: str) -> None:
+def test_the_marketplace_runs_on_servers(postgresql_url: str, amqp_url: str) -> None:
     play("--database", postgresql_url, "--broker", amqp_url)

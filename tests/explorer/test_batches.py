@@ -91,7 +91,7 @@ KINDS = [(set_based, tables), (coroutine, tables), (with_session, models), (mixe
 
 
 @pytest.mark.parametrize(("make", "start"), KINDS, ids=lambda value: value.__name__)
-def test_it_is_safe(make: Callable[[], Service], start: Any) -> None:
+def test_a_batch_handler_with_an_inbox_is_safe(make: Callable[[], Service], start: Any) -> None:
     report = explore(make(), [ONE, TWO, AGAIN, Cancelled("1001")], start=start)
     assert report.ok, str(report)
     assert report.complete
@@ -103,7 +103,7 @@ def test_pairs_of_faults() -> None:
 
 
 @pytest.mark.parametrize(("make", "start"), KINDS, ids=lambda value: value.__name__)
-def test_without_an_inbox_it_is_not(make: Callable[[bool], Service], start: Any) -> None:
+def test_a_batch_handler_without_an_inbox_is_not_safe(make: Callable[[bool], Service], start: Any) -> None:
     report = explore(make(False), [ONE, TWO, THREE], start=start)
     assert {finding.cause for finding in report.findings} == {Cause.NO_MARK}, str(report)
 
@@ -163,7 +163,7 @@ def test_a_swallowed_error_is_found() -> None:
 # The other tools
 
 
-def test_a_harness_runs_them() -> None:
+def test_a_harness_runs_batch_handlers() -> None:
     shop = set_based()
     with Harness(shop, deliver_twice=True) as h:
         tables(h.connection())
@@ -176,7 +176,7 @@ def test_a_harness_runs_them() -> None:
         assert h.connection().execute("select units from stock").fetchone() == (3,)
 
 
-def test_a_scenario_plays_them() -> None:
+def test_a_scenario_plays_batch_handlers() -> None:
     shop = set_based()
     s = Scenario(shop).fails("stock").loses_ack("stock")
     tables(s.connection)

@@ -52,7 +52,7 @@ class Program:
         return self.run("proof.py", imports=["proof", "app", *hooked])
 
 
-def test_there_are_thirty():
+def test_there_are_thirty_blind_programs():
     assert len(PROGRAMS) == 30
 
 

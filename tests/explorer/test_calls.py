@@ -114,7 +114,7 @@ def test_what_belongs_after_the_commit(handle):
     assert "ctx.emit(event)" in findings[Cause.BEFORE_COMMIT].remedy
 
 
-def test_by_an_event_they_are_right():
+def test_calls_that_an_event_defers_until_after_the_commit_have_no_finding():
     service = Service("calls")
 
     @service.consumer("stock").handle(Paid)

@@ -37,7 +37,7 @@ def test_the_harness_makes_a_dead_letter() -> None:
         assert "ctx.once without await" in harness.settle().dead[0].error
 
 
-def test_the_explorer_reports_it() -> None:
+def test_the_explorer_reports_a_forgotten_await() -> None:
     report = explore(forgetful(), [FeeDue("1")], budget=20)
     assert not report.ok
     assert "ctx.once without await" in str(report)

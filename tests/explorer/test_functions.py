@@ -63,7 +63,7 @@ OUTBOX = {"= True": '= True; session.execute(text(f"insert into unsent values ({
     ],
     ids=["unchanged", "twin", "twin with a table", "task before the commit", "early acknowledgement", "retries"],
 )
-def test_a_celery_task(folder, changes, more, causes):
+def test_the_bugs_of_a_celery_task_are_found(folder, changes, more, causes):
     folder.write("tasks.py", TASKS, changes)
     assert folder.check("tasks:charge_order", "--call", "7", *more) == causes, folder.report
     assert "stand-ins answer POST pay.example/charges, send_receipt.delay" in folder.report["notes"]
@@ -72,7 +72,7 @@ def test_a_celery_task(folder, changes, more, causes):
     )
 
 
-def test_an_engine_with_psycopg2(server):
+def test_the_bugs_of_a_task_on_an_engine_with_psycopg2_are_found(server):
     url = server.url.replace("postgresql:", "postgresql+psycopg2:")
     server.write("tasks.py", TASKS, {'os.environ["DATABASE_URL"]': repr(url)})
     assert server.check("tasks:charge_order", "--call", "7") == ["call_without_key", "task_lost"]
@@ -150,12 +150,12 @@ def project(folder):
     ],
     ids=["unchanged", "twin", "cache"],
 )
-def test_a_django_view(project, changes, causes):
+def test_the_bugs_of_a_django_view_are_found(project, changes, causes):
     project.write("views.py", VIEWS, changes)
     assert project.check(*PAY) == causes, project.report
 
 
-def test_a_django_task(project):
+def test_a_call_without_a_key_in_a_django_task_is_found(project):
     project.write("views.py", VIEWS)
     assert project.check("views:remind", "--call", "7") == ["call_without_key"]
 
@@ -216,7 +216,7 @@ ROUTES = """
     ("changes", "causes"),
     [({}, ["acknowledged_first"]), ({"later.add_task(request.state.client.post, ": "await request.state.client.post("}, [])],
 )
-def test_a_fastapi_route(folder, changes, causes):
+def test_the_bugs_of_a_fastapi_route_are_found(folder, changes, causes):
     folder.write("main.py", ROUTES, changes)
     assert folder.check("main:pay", "--call", 'POST /pay Idempotency-Key:k1 {"order": 7}') == causes, folder.report
 
@@ -253,7 +253,7 @@ GOES_ON = {"            return paid": "            pass"}
         (GOES_ON | {'"paid")': '"paid", ack_policy=AckPolicy.ACK_FIRST)'}, ["acknowledged_first"]),
     ],
 )
-def test_a_faststream_subscriber(lite, changes, causes):
+def test_the_bugs_of_a_faststream_subscriber_are_found(lite, changes, causes):
     lite.write("stock.py", SUBSCRIBER, changes)
     assert lite.check("stock:book", "--call", '{"order": 7}') == causes, lite.report
 
@@ -302,7 +302,7 @@ STOCK = """
 
 
 @pytest.mark.parametrize(("changes", "causes"), [({}, ["race"]), ({'id = 2").': 'id = 2 for update").'}, [])])
-def test_two_calls_at_once(server, changes, causes):
+def test_a_race_of_two_calls_is_found_unless_they_lock_the_row(server, changes, causes):
     server.write("stock.py", STOCK, changes)
     assert server.check("stock:reserve", "--call", "7", "--call", "order=8") == causes, server.report
 
@@ -310,7 +310,7 @@ def test_two_calls_at_once(server, changes, causes):
 @pytest.mark.parametrize(
     ("first", "causes"), [("", ["deadlock"]), ('held.execute("select from stock order by id for update")', [])]
 )
-def test_a_deadlock(server, first, causes):
+def test_a_deadlock_of_two_calls_is_found_unless_they_lock_in_order(server, first, causes):
     server.write("stock.py", STOCK, {"with held.transaction():": f"with held.transaction():\n        {first}"})
     assert server.check("stock:move", "--call", "7, 1, 2", "--call", "8, 2, 1") == causes, server.report
 

@@ -175,7 +175,7 @@ def test_an_open_pool_of_psycopg2(server):
         ("db.execute('update stock set units = units + 1'); db.commit()", ["no_mark"]),
     ],
 )
-def test_other_files(lite, body, causes):
+def test_a_write_to_another_file_is_found_and_not_carried_out(lite, body, causes):
     lite.write("app.py", f"import os\nfrom sqlite3 import connect\ndef f():\n    db = connect('shop.db')\n    {body}")
     mode = (lite.path / "shop.db").stat().st_mode
     assert lite.check("app:f") == causes, lite.report
@@ -254,7 +254,7 @@ def test_what_a_response_does(project, last, causes):  # noqa: F811
     assert project.check(*PAY) == causes, project.report
 
 
-def test_a_managed_server(server, pg_database):
+def test_a_database_on_a_managed_server_is_checked_and_what_is_not_copied_is_noted(server, pg_database):
     """The role is no superuser, and the database has settings, an extension and a schema that are not its own."""
     name = pg_database.rpartition("/")[2]
     with server.connect() as db:

@@ -94,7 +94,7 @@ def test_what_would_be_a_message_becomes_a_row(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize(("make", "start"), KINDS, ids=lambda value: value.__name__)
-def test_without_it_they_are_told_apart_from_safe_ones(make: Callable[[bool], Service], start: Any) -> None:
+def test_each_kind_of_handler_is_found_unsafe_without_an_inbox(make: Callable[[bool], Service], start: Any) -> None:
     report = explore(make(False), [ONE], start=start)
     assert {finding.cause for finding in report.findings} == {Cause.NO_MARK}, str(report)
     (finding,) = report.findings
@@ -179,7 +179,7 @@ def test_events_with_a_delay_come_when_their_time_has_come() -> None:
     assert any(line.text == "gets planted.paid #1" for line in report.findings[0].story)
 
 
-async def test_in_a_coroutine_it_says_where_it_belongs() -> None:
+async def test_explore_in_a_coroutine_says_to_call_it_from_a_plain_function() -> None:
     with pytest.raises(RuntimeError, match="from a plain function"):
         explore(with_connection(True), [ONE], start=tables)
 

@@ -40,7 +40,9 @@ def start(db: Any) -> None:
     db.execute(TABLE)
 
 
-def test_under_check(is_async: bool, store: str, request: pytest.FixtureRequest) -> None:
+def test_a_handler_that_uses_the_inbox_itself_raises_no_false_alarm(
+    is_async: bool, store: str, request: pytest.FixtureRequest
+) -> None:
     url = None if store == "sqlite" else request.getfixturevalue("postgresql_url")
     report = explore(shop(is_async), EVENTS, start=start, database=url)
     assert report.ok, str(report)
@@ -48,7 +50,9 @@ def test_under_check(is_async: bool, store: str, request: pytest.FixtureRequest)
     assert not [note for note in report.notes if not note.startswith("open before")]
 
 
-def test_in_a_harness(is_async: bool, store: str, request: pytest.FixtureRequest) -> None:
+def test_a_handler_that_uses_the_inbox_itself_has_one_effect_in_a_harness(
+    is_async: bool, store: str, request: pytest.FixtureRequest
+) -> None:
     service = shop(is_async)
     url = None if store == "sqlite" else request.getfixturevalue("pg_database")
     with Harness(service, database=url, deliver_twice=True) as harness:

@@ -108,7 +108,7 @@ def test_messages_of_one_key_do_not_meet(postgresql_url: str) -> None:
     assert report.ok, str(report)
 
 
-def test_coroutines_meet_as_well(postgresql_url: str) -> None:
+def test_a_race_of_two_coroutines_is_found(postgresql_url: str) -> None:
     service = Service("meeting")
 
     @service.consumer("stock").handle(Paid)

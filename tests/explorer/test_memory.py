@@ -176,7 +176,7 @@ def test_a_death_forgets_everything_in_place(module: Any) -> None:
     assert module.default() == 1
 
 
-def test_it_can_forget_again_and_again(module: Any) -> None:
+def test_memory_can_be_forgotten_again_and_again(module: Any) -> None:
     memory = Memory([module], [])
     for _ in range(3):
         disturb(module)

@@ -52,12 +52,12 @@ def test_a_process_that_dies_within_reading_leaves_nothing_on_the_next_ones_conn
     assert report.ok, str(report)
 
 
-def test_nor_on_postgresql(postgresql_url: str) -> None:
+def test_a_death_within_reading_leaves_nothing_on_the_next_connection_on_postgresql(postgresql_url: str) -> None:
     report = explore(reading(), [ONE, TWO], start=tables, database=postgresql_url)
     assert report.ok, str(report)
 
 
-def test_nor_does_what_a_handler_set_on_its_connection() -> None:
+def test_what_a_handler_sets_on_its_connection_raises_no_false_alarm() -> None:
     service = Service("factory")
 
     @service.consumer("stock").handle(Paid)

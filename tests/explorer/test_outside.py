@@ -52,7 +52,7 @@ def test_outside_of_an_exploration_a_port_is_what_it_wraps() -> None:
     assert "recorded(" in repr(port)
 
 
-def test_a_function_is_a_port_as_well() -> None:
+def test_a_plain_function_can_be_a_recorded_port() -> None:
     sent: list[str] = []
     send = recorded(sent.append, name="send")
     send("hello")
@@ -218,7 +218,7 @@ def test_a_request_with_a_key_may_be_repeated(client: Callable[[str, str | None]
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-def test_one_without_may_not(client: Callable[[str, str | None], None]) -> None:
+def test_a_request_without_a_key_may_not_be_repeated(client: Callable[[str, str | None], None]) -> None:
     report = explore(charging(client, False), [ONE])
     assert {finding.cause for finding in report.findings} == {Cause.CALL_WITHOUT_KEY}, str(report)
     assert "call POST bank.example:8080/charges" in report.findings[0].ending[0]

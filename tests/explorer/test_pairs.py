@@ -54,7 +54,7 @@ def test_two_deaths_are_needed(database: str) -> None:
     assert [line.kind for line in finding.story].count("fault") == 2
 
 
-def test_its_twin_survives_pairs_within_the_budget(database: str) -> None:
+def test_a_right_handler_survives_pairs_of_faults_within_the_budget(database: str) -> None:
     report = explore(gives_up(False), [ONE], start=start, database=database, depth=2, budget=250)
     assert report.ok, str(report)
     assert report.runs <= 250

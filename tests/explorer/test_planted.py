@@ -34,7 +34,7 @@ def test_the_bug_is_found_and_explained(plant: Plant, tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize("plant", PLANTS, ids=str)
-def test_its_twin_is_left_in_peace(plant: Plant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_right_twin_of_a_planted_bug_has_no_finding(plant: Plant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     report = explored(plant, False, tmp_path, monkeypatch)
     assert report.ok, str(report)
     assert report.complete

@@ -50,7 +50,7 @@ def test_it(survives_every_crash):
     ).assert_outcomes(passed=1)
 
 
-def test_one_that_does_not_fails_with_its_story(suite: pytest.Pytester) -> None:
+def test_a_handler_that_does_not_survive_fails_with_its_story(suite: pytest.Pytester) -> None:
     result = run(
         suite,
         """

@@ -68,7 +68,7 @@ def coroutines(wrong: bool) -> Service:
     return service
 
 
-def test_coroutines(postgresql_url: str) -> None:
+def test_a_wrong_coroutine_is_found_and_a_right_one_has_no_finding(postgresql_url: str) -> None:
     wrong, right = (
         explore(coroutines(is_wrong), [ONE], start=marks.start, database=postgresql_url) for is_wrong in (True, False)
     )
@@ -90,7 +90,7 @@ def start_with_session(session: Session) -> None:
     session.execute(text(STOCK))
 
 
-def test_sessions_of_coroutines(postgresql_url: str) -> None:
+def test_coroutines_with_sessions_have_no_finding(postgresql_url: str) -> None:
     report = explore(sessions(), [ONE], start=start_with_session, database=postgresql_url)
     assert report.ok, str(report)
 

@@ -59,5 +59,5 @@ def test_an_inbox_row_in_a_transaction_of_its_own(monkeypatch: pytest.MonkeyPatc
     assert any("stock: units is 10 instead of 8" in finding.ending for finding in report.findings), str(report)
 
 
-def test_as_it_is_shipped_it_has_none_of_them() -> None:
+def test_the_product_without_planted_bugs_has_no_finding() -> None:
     assert explored().ok

@@ -75,7 +75,7 @@ def check(project: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_they_have_no_finding(project: Path) -> None:
+def test_the_programs_of_a_first_week_have_no_finding(project: Path) -> None:
     done = check(project, "--budget", "90", "--json")
     assert (done.returncode, done.stderr) == (0, "")
     told = json.loads(done.stdout)

@@ -134,6 +134,6 @@ READ_FIRST = (
     ],
     ids=["counted", "taken", "locked", "wrong"],
 )
-def test_that_of_a_race_as_well(body: str, causes: list[Cause], postgresql_url: str) -> None:
+def test_the_remedies_of_a_race_run_as_printed(body: str, causes: list[Cause], postgresql_url: str) -> None:
     report = explore(served(body), [ONE, TWO], start=tables, database=postgresql_url)
     assert [finding.cause for finding in report.findings] == causes, str(report)

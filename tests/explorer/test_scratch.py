@@ -192,7 +192,7 @@ def test_a_role_without_superpowers_gets_clones(postgresql_url: str, server: psy
         assert [ending.saved_state.rows["stock"] for ending in endings] == [[("8",)]] * 3
 
 
-def test_such_a_role_drops_a_database_that_autovacuum_visits(
+def test_a_role_without_superpowers_drops_a_database_that_autovacuum_visits(
     postgresql_url: str,
     server: psycopg.Connection[Any],
     monkeypatch: pytest.MonkeyPatch,

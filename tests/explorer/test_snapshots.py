@@ -44,7 +44,7 @@ insert into lines values (1, 1, '2030-05-05');
 """
 
 
-def test_postgresql(pg_database, postgresql_url):
+def test_a_copy_of_a_postgresql_database_behaves_as_its_source(pg_database, postgresql_url):
     def after_one_more(db):
         db.execute("insert into \"Sales\".\"order\" (state) values ('it''s paid')")
         db.execute("insert into people (name) values ('anna'); insert into people (name) values ('')")
@@ -89,7 +89,7 @@ insert into words values ('brie and bread');
 """
 
 
-def test_sqlite():
+def test_a_copy_of_a_sqlite_database_behaves_as_its_source():
     def after_one_more(db):
         db.execute('insert into "order" (total) values (7)')
         return [db.execute(f"select * from {name}").fetchall() for name in ('"order"', "audit", "totals", "words('brie')")]
@@ -158,7 +158,7 @@ def test_of_two_open_transactions_the_one_that_wrote_is_copied(pg_database, copy
 
 
 @pytest.mark.parametrize("writer", [0, 1])
-def test_so_it_is_on_sqlite(tmp_path, writer):
+def test_of_two_open_transactions_on_sqlite_the_one_that_wrote_is_copied(tmp_path, writer):
     with (
         closing(sqlite3.connect(tmp_path / "db")) as first,
         closing(sqlite3.connect(tmp_path / "db")) as second,

@@ -61,14 +61,14 @@ def test_a_handler_that_fails_undisturbed_fails_the_check(handler: Handler, erro
     assert (finding.where.file, finding.where.function) == (__file__, handler.__name__)
 
 
-def test_so_does_one_that_is_retried_without_end() -> None:
+def test_a_handler_that_is_retried_without_end_fails_the_check() -> None:
     report = explore(served(misspells_a_table, retry=Retry(attempts=None)), [ONE], start=tables)
     (finding,) = report.findings
     assert finding.cause is Cause.NO_END
     assert "no such table: stok" in finding.ending[1]
 
 
-def test_on_postgresql_as_well(postgresql_url: str) -> None:
+def test_a_handler_that_fails_undisturbed_on_postgresql_fails_the_check(postgresql_url: str) -> None:
     report = explore(served(misspells_a_table), [ONE], start=tables, database=postgresql_url)
     assert [finding.cause for finding in report.findings] == [Cause.FAILS]
     assert 'relation "stok" does not exist' in report.findings[0].ending[0]

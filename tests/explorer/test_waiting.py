@@ -89,7 +89,7 @@ def test_a_signal_ends_a_check_whatever_its_handler_waits_for(tmp_path: Path, ha
         assert process.wait(HANG_S) == 128 + sent
 
 
-def test_its_scratch_database_goes_as_well(tmp_path: Path, postgresql_url: str) -> None:
+def test_a_check_that_a_signal_ends_drops_its_scratch_database(tmp_path: Path, postgresql_url: str) -> None:
     """A role of its own tells its databases from those of other tests."""
     asked = "select datname from pg_database where datdba = %s::regrole"
     with psycopg.connect(postgresql_url, autocommit=True) as server, role(server, "superuser") as owner:

@@ -25,5 +25,5 @@ FOUND = [
 
 
 @pytest.mark.parametrize("history", FOUND)
-def test_it_has_no_fault(history):
+def test_a_history_that_once_showed_a_fault_has_none(history):
     assert output_of("tests.histories", "replay", *history.split()).endswith("no fault\n")

@@ -15,7 +15,7 @@ def found():
 
 
 @pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.__name__)
-def test_it_notices(mistake, found):
+def test_the_oracle_notices_each_planted_mistake(mistake, found):
     assert found[mistake.__name__] == MISTAKES[mistake]
 
 

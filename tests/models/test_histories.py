@@ -178,7 +178,7 @@ def test_a_resent_event_names_a_later_one_that_is_not_confirmed_yet() -> None:
         ("a failed head keeps its lease", dead_head, "took effect before"),
     ],
 )
-def test_it_shows_what_no_history_of_one_does(
+def test_each_history_catches_its_mutant(
     name: str, history: Callable[[], None], said: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (mutant,) = [one for one in [*MUTANTS, *OF_HISTORIES] if one.name == name]

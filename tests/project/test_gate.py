@@ -22,7 +22,7 @@ SMALL = {
 RECORDED = {"a.py::quick": Cost(0.1, 1), "a.py::computes": Cost(9, 1), "a.py::waits": Cost(0, 9), "a.py::kept[1]": Cost(9, 9)}
 
 
-def test_it_admits_what_is_quick_or_kept_or_new():
+def test_the_gate_admits_what_is_quick_or_kept_or_new():
     cases = [*RECORDED, "a.py::new", "ownership/test_long.py::new"]
     assert Gate(SMALL, RECORDED, {}).chosen(cases) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
     assert list(Gate(SMALL, RECORDED, {}).complaints([*RECORDED, "a.py::new"])) == []
@@ -44,7 +44,7 @@ def test_it_admits_what_is_quick_or_kept_or_new():
     ],
     ids=["many quick ones", "waiting", "the smoke tier", "many new ones", "a kept test is gone", "a tier's test is gone"],
 )
-def test_it_complains(more, gone, said):
+def test_the_gate_complains_when_its_table_and_the_cases_do_not_fit(more, gone, said):
     gate = Gate(SMALL, RECORDED | {case: cost for case, cost in more.items() if cost}, {"alone": ["a.py::waits"]})
     [complaint] = gate.complaints({*RECORDED, *more} - {gone})
     assert said in complaint
@@ -60,7 +60,7 @@ def test_it_complains(more, gone, said):
     ],
     ids=["passes", "counts the new cases of all lanes", "stops early", "takes no skip"],
 )
-def test_a_run(suite, allowed, body, passed, said):
+def test_a_run_of_the_gate_fails_for_too_many_new_cases_or_a_skip(suite, allowed, body, passed, said):
     suite.makepyfile(test_a="def test_new(): pass\ndef test_slow(): assert False", test_b=f"def test_new(): {body}")
     (suite.path / TABLE).parent.mkdir(parents=True)
     limit = "{ processor_s = 1, elapsed_s = 1 }"

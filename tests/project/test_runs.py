@@ -102,7 +102,7 @@ def ran(root):
         ("tests/b/test_deleted.py", "b"),
     ],
 )
-def test_a_file_affects(root, path, affected):
+def test_a_file_affects_the_areas_that_depend_on_it(root, path, affected):
     tree = Tree(root, TABLE, gone=[path])
     assert "".join(name for name, area in AREAS.items() if path in tree.needed_by(area)) == affected
 

@@ -66,6 +66,6 @@ def expects_within_a_limit(node):
     ],
     ids=["reads the clock", "skips", "has a time limit of its own"],
 )
-def test_no_test(rule, example, exempt, breaches):
+def test_no_test_breaks_a_rule_of_steadiness(rule, example, exempt, breaches):
     assert any(rule(node) for node in ast.walk(ast.parse(example)) if isinstance(node, JUDGED))
     assert [f"{name}:{line}" for name, line in breaches[rule] if name not in exempt] == []

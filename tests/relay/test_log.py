@@ -220,7 +220,7 @@ def test_the_slot_is_dropped_while_events_commit(pg_log: Rig) -> None:
         pg_log.until(lambda: [name for name, pid in slots(pg_log) if pid])
 
 
-def test_its_connection_is_ended_again_and_again(pg_log: Rig) -> None:
+def test_nothing_is_lost_when_the_replication_connection_is_ended_again_and_again(pg_log: Rig) -> None:
     with writing(pg_log) as writer:
         running = reading(pg_log)
         for _ in range(5):

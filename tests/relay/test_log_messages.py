@@ -119,7 +119,7 @@ def test_while_no_relay_runs_the_slot_keeps_them(rig: Rig) -> None:
     assert sum(event.records for event in second.saw(Published)) == 3  # not the first one again
 
 
-def test_its_sender_is_ended_again_and_again(rig: Rig) -> None:
+def test_no_message_is_lost_when_the_wal_sender_is_ended_again_and_again(rig: Rig) -> None:
     reading(rig)
     for n in range(5):
         say(rig, "t", b"k", b"%d" % (2 * n), b"%d" % (2 * n + 1))
@@ -173,7 +173,7 @@ def test_a_slot_of_which_nothing_is_known_is_read_from_where_it_begins(rig: Rig,
     assert "events_lost" in caplog.text
 
 
-def test_one_that_is_rejected_holds_its_key_alone_and_order_is_kept(rig: Rig) -> None:
+def test_a_rejected_message_holds_only_its_key_and_the_key_stays_in_order(rig: Rig) -> None:
     reading(rig, publish=Retry(attempts=None, first_s=0.02, factor=1.0, then="hold"))
     bad = threading.Event()
     bad.set()
@@ -202,7 +202,7 @@ def test_messages_of_a_topic_that_is_missing_wait_beside_and_others_go_on(rig: R
     rig.until(lambda: rig.bodies("missing") == [b"1", b"2", b"3"])
 
 
-def test_before_the_budget_is_reached_they_are_put_into_the_table(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_before_the_budget_is_reached_messages_are_put_into_the_table(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The broker is away, the log grows: nothing of it is lost, its slot keeps no more than it may, and order is kept."""
     monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
     reading(rig, wal_budget_mb=16)

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
 
 
 @pytest.mark.parametrize("source", ["auto", "wal", "message"])
-def test_it_polls_and_says_why_once(pooled, pg_log, rig_of, monkeypatch, source):
+def test_a_relay_behind_a_pooler_polls_and_says_why_once(pooled, pg_log, rig_of, monkeypatch, source):
     tries, replicate = [], PostgresqlStore.replicate
     monkeypatch.setattr(PostgresqlStore, "replicate", lambda store, name: tries.append(name) or replicate(store, name=name))
     rig = rig_of(open_store(pooled(pg_log.store.url, size=3, opened=3)), source)

@@ -41,7 +41,7 @@ def test_a_module_gives_all_its_services_once(folder: Path) -> None:
     assert app.settings["stock"].database_url == "sqlite:///s.db"
 
 
-def test_a_name_gives_that_one(folder: Path) -> None:
+def test_a_module_with_a_name_gives_only_the_named_service(folder: Path) -> None:
     write(folder, "two_b", TWO)
     assert [service.name for service in load("two_b:stock").services] == ["stock"]
 

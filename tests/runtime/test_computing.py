@@ -95,7 +95,9 @@ TROUBLES = ("child_silent", "child_died", "frozen_worker_ended", "handler_abando
 
 
 @pytest.mark.parametrize(("holder", "seconds"), [("plain", 20), ("coroutine", 10)])
-def test_it_finishes_and_its_neighbours_begin_once(shop: Shop, holder: str, seconds: int) -> None:
+def test_a_handler_that_has_the_interpreters_lock_finishes_and_its_neighbours_begin_once(
+    shop: Shop, holder: str, seconds: int
+) -> None:
     holding = Holding(seconds, timeout_s=3600.0, holder=holder)
     shop.variables["BOTHENDS_DATABASE_URL"] += "?password_from=tests.runtime.computing:password"
     first = shop.start("run", holding)

@@ -108,7 +108,7 @@ def test_failures_that_are_remembered_are_bounded(caplog: pytest.LogCaptureFixtu
     assert len(counters._failures) <= counting._FAILURES_MAX
 
 
-def test_it_flushes_until_it_is_stopped(caplog: pytest.LogCaptureFixture) -> None:
+def test_counters_are_flushed_until_their_thread_is_stopped(caplog: pytest.LogCaptureFixture) -> None:
     counters, stop, ready = Counters(0.01), threading.Event(), threading.Event()
     thread = threading.Thread(target=counters.run, args=(stop, ready))
     thread.start()

@@ -91,7 +91,7 @@ async def test_the_log_has_full_names_as_status_has(
     assert named == {"eu-shop.stock"}
 
 
-async def test_it_says_that_no_process_is_replaced(
+async def test_an_embedded_service_warns_that_no_process_is_replaced(
     urls: dict[str, str], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setenv("BOTHENDS_REPLACE_AFTER_RUNS", "1")
@@ -128,7 +128,7 @@ async def test_a_worker_records_the_application_that_was_started(urls: dict[str,
         assert await asyncio.to_thread(threads.stop, HANG_S)
 
 
-async def test_it_relays_and_handles_and_leaves_signals_alone(urls: dict[str, str], tmp_path: Path) -> None:
+async def test_an_embedded_service_relays_and_handles_and_leaves_signals_alone(urls: dict[str, str], tmp_path: Path) -> None:
     shop = Service("shop", **urls)
     stock = shop.consumer("stock")
 
@@ -171,7 +171,7 @@ async def test_coroutine_handlers_run_on_this_loop_with_the_lifespan(urls: dict[
     assert seen == ["entered", ("a", "resource", True), "left"]
 
 
-async def test_only_the_relay(urls: dict[str, str], tmp_path: Path) -> None:
+async def test_a_service_without_consumers_can_embed_only_the_relay(urls: dict[str, str], tmp_path: Path) -> None:
     shop = Service("shop", **urls)  # no consumer: that is fine for a service that only produces
     async with running(shop, workers=False):
         await asyncio.to_thread(place, shop, tmp_path, "a")

@@ -139,7 +139,7 @@ def test_an_idle_process_costs_the_same_however_many_consumers_it_has(
         assert desk.sql(alive, name=desk.service.name) == [(consumers + jobs,)]
 
 
-def test_so_it_does_with_the_manifests_of_a_quiet_topic(desk: Desk, broker: Broker) -> None:
+def test_the_manifests_of_a_quiet_topic_cost_the_same_however_many_consumers_a_process_has(desk: Desk, broker: Broker) -> None:
     topic, began, numbers = manifests.topic_for(TOPIC), time.time() - 10, iter(range(1, 100))
 
     def heartbeat() -> None:

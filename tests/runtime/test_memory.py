@@ -18,7 +18,9 @@ from bothends.runtime.child import GC_DEFAULT, GC_THRESHOLDS
         ((0, 10, 10), (0, 10, 10), False),
     ],
 )
-def test_thresholds(before: tuple[int, ...], after: tuple[int, ...], frozen: bool) -> None:
+def test_the_collector_is_tuned_unless_the_application_has_set_its_thresholds(
+    before: tuple[int, ...], after: tuple[int, ...], frozen: bool
+) -> None:
     script = (
         f"import gc; from bothends.runtime.child import settle_memory; gc.set_threshold{before}; settle_memory(); "
         "print(gc.get_threshold(), gc.get_freeze_count() > 0)"

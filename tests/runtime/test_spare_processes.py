@@ -120,7 +120,7 @@ def test_a_child_imports_relay_and_worker_before_it_waits_for_its_task(tmp_path:
         ({"relays": True, "workers": True, "service": "shoop"}, CANNOT),
     ],
 )
-def test_it_says_whether_the_application_has_what_is_wanted(
+def test_a_spare_process_says_whether_the_application_has_what_is_wanted(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     check: dict[str, object],
@@ -143,7 +143,7 @@ def test_it_says_whether_the_application_has_what_is_wanted(
         assert early[0].answer() == answer
 
 
-def test_one_that_died_answers_that_it_cannot() -> None:
+def test_a_spare_process_that_died_answers_that_it_cannot() -> None:
     with standing_by([SUPERVISED]) as early:
         early[0].process.kill()
         assert early[0].answer() == CANNOT
@@ -177,7 +177,7 @@ def test_what_stands_by_has_imported_what_its_work_needs(
     assert {name for name in late if name.startswith(("bothends", "psycopg", "confluent"))} == set()
 
 
-def test_one_that_stands_by_takes_any_task(tmp_path: Path) -> None:
+def test_a_spare_process_takes_any_task(tmp_path: Path) -> None:
     one = spawn(SUPERVISED)
     one.prepare({"app": "whatever"})
     one.give({"log": str(tmp_path / "log"), "does": "exits", "status": 7})
@@ -186,7 +186,7 @@ def test_one_that_stands_by_takes_any_task(tmp_path: Path) -> None:
     one.drop()
 
 
-def test_one_that_nobody_needs_ends_by_itself(tmp_path: Path) -> None:
+def test_a_spare_process_that_nobody_needs_ends_by_itself(tmp_path: Path) -> None:
     one = spawn(SUPERVISED)
     one.prepare({})
     one.link.close()
@@ -201,7 +201,7 @@ def test_what_was_not_taken_is_dropped() -> None:
     assert [one.process.returncode for one in left] == [-signal.SIGKILL] * 2
 
 
-def test_they_are_dropped_where_the_application_is_wrong() -> None:
+def test_spare_processes_are_dropped_where_the_application_is_wrong() -> None:
     def begin() -> None:
         with standing_by([SUPERVISED]) as early:
             left.extend(early)

@@ -128,7 +128,7 @@ def exists(pid: int) -> bool:
         return False
 
 
-def test_it_says_when_all_are_ready_and_drains_on_sigterm(family: Family) -> None:
+def test_the_supervisor_says_when_all_are_ready_and_drains_on_sigterm(family: Family) -> None:
     family.start({"does": "works"}, {"does": "works"})
     family.until(lambda: "running" in family.events())
     family.signal(signal.SIGTERM)
@@ -147,7 +147,7 @@ def test_a_killed_child_is_back_within_a_second_or_two(family: Family) -> None:
     assert (died["how"], died["delay_s"]) == ("signal SIGKILL", 0.0)
 
 
-def test_one_that_dies_on_and_on_is_slowed_down_and_others_go_on(family: Family) -> None:
+def test_a_child_that_dies_on_and_on_is_slowed_down_and_others_go_on(family: Family) -> None:
     family.start({"does": "dies_ready"}, {"does": "works"})
     family.until(lambda: len(family.said("child_died")) == 2)
     family.let_pass(0.25)
@@ -250,7 +250,7 @@ def test_children_end_when_their_parent_is_killed(family: Family) -> None:
     family.until(lambda: not any(exists(pid) for pid in pids))
 
 
-def test_one_that_does_not_stop_in_time_is_killed(family: Family) -> None:
+def test_a_child_that_does_not_stop_in_time_is_killed(family: Family) -> None:
     family.start({"does": "ignores"}, {"does": "works"}, stop=1)
     family.until(lambda: "running" in family.events())
     family.signal(signal.SIGTERM)
@@ -292,7 +292,7 @@ def test_wrong_configuration_ends_it_all_at_once_with_2(family: Family) -> None:
     assert "child_died" not in family.events()
 
 
-def test_one_that_cannot_start_is_tried_again(family: Family) -> None:
+def test_a_child_that_cannot_start_is_tried_again(family: Family) -> None:
     family.start({"does": "exits", "status": 1})
     family.until(lambda: len(family.said("child_died")) == 2)
     family.let_pass(0.25)

@@ -75,7 +75,7 @@ def test_a_helper_is_no_reason_to_go_on() -> None:
     assert threads.stop(HANG_S)
 
 
-def test_one_that_ends_unasked_is_a_problem() -> None:
+def test_a_thread_that_ends_unasked_is_a_problem() -> None:
     component = Component("ends", lambda stop, ready: ready.set())
     threads = started(component, works())
     assert component.thread is not None

@@ -395,7 +395,7 @@ def test_a_call_that_returns_not_done_is_a_bug_of_the_handler(store: Store, conn
         once(effects(store, message), connection, lambda key: NOT_DONE)
 
 
-async def test_coroutines(store: Store, message: str) -> None:
+async def test_an_unknown_effect_of_a_coroutine_is_found_out_and_not_repeated(store: Store, message: str) -> None:
     connection = await store.connect_async()
     gateway = Gateway()
     gateway.after = [TimeoutError()]

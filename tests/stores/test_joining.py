@@ -150,7 +150,9 @@ def test_a_savepoint_without_a_real_begin_is_refused(sqlite_url: str, service: S
     engine.dispose()
 
 
-async def test_explicit_begin_mends_it(sqlite_url: str, service: Service, look: Callable[[str], Look]) -> None:
+async def test_explicit_begin_makes_savepoints_on_sqlite_safe(
+    sqlite_url: str, service: Service, look: Callable[[str], Look]
+) -> None:
     engine = create_engine(plain(sqlite_url, "pysqlite"))
     explicit_begin(engine)
     explicit_begin(engine)
@@ -236,7 +238,9 @@ def test_add_in_a_hook_of_the_flush(
     assert len(look(which[1]).ids) == 1
 
 
-def test_scoped_sessions(engine: Engine, which: tuple[str, str], service: Service, look: Callable[[str], Look]) -> None:
+def test_a_scoped_session_is_joined(
+    engine: Engine, which: tuple[str, str], service: Service, look: Callable[[str], Look]
+) -> None:
     registry = scoped_session(sessionmaker(engine))
     id = service.outbox.add(registry, {}, type="t")  # type: ignore[arg-type]
     registry.commit()
@@ -244,7 +248,7 @@ def test_scoped_sessions(engine: Engine, which: tuple[str, str], service: Servic
     assert look(which[1]).ids == [id]
 
 
-async def test_async_scoped_sessions(
+async def test_an_async_scoped_session_is_joined(
     async_engine: AsyncEngine, which: tuple[str, str], service: Service, look: Callable[[str], Look]
 ) -> None:
     registry = async_scoped_session(async_sessionmaker(async_engine), scopefunc=lambda: 1)

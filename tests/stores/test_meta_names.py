@@ -16,18 +16,18 @@ BEGINNINGS = [
 NAMES = [first + rest for first in BEGINNINGS for rest in ("", " ", ".", "0", "9z", "order.placed", "ZZ", "ž", "\U0010fffd")]
 
 
-def test_on_postgresql(pg_database):
+def test_rows_are_found_by_the_beginning_of_their_names_on_postgresql(pg_database):
     check(open_store(pg_database, "public"))
 
 
 @pytest.mark.parametrize("locale", ["en-US", "en-u-ka-shifted", "en-u-kn", "cs-u-kr-latn-digit", "cy", "haw"])
-def test_with_icu(postgresql_url, locale):
+def test_rows_are_found_by_the_beginning_of_their_names_with_icu(postgresql_url, locale):
     options = f"template template0 locale_provider icu icu_locale '{locale}'"
     with fresh_database(postgresql_url, options) as url:
         check(open_store(url, "public"))
 
 
-def test_on_sqlite(tmp_path):
+def test_rows_are_found_by_the_beginning_of_their_names_on_sqlite(tmp_path):
     check(open_store(f"sqlite:///{tmp_path}/x.db"))
 
 

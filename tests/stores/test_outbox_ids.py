@@ -135,7 +135,7 @@ def set_sequence(connection: Connection, value: int) -> None:
 
 
 @pytest.mark.parametrize("end", ["commit", "rollback"])
-def test_across_the_border_of_two_children_the_second_waits_too(
+def test_a_second_add_of_an_id_waits_for_the_first_across_the_border_of_two_children(
     own_url: str, service: Service, look: Callable[[str], Look], end: str
 ) -> None:
     with (

@@ -128,7 +128,7 @@ def test_the_rollback_of_a_savepoint_costs_no_batch(connection: PostgresqlConnec
     assert notes(connection) == ["a"] * 8
 
 
-def test_the_asynchronous_connection_does_the_same(postgresql_url: str) -> None:
+def test_the_asynchronous_connection_sends_statements_with_begin_and_commit(postgresql_url: str) -> None:
     async def work() -> None:
         connection = await connect_async(postgresql_url)
         await connection.execute(Sql("create temporary table note (text text)"))
@@ -159,7 +159,9 @@ def test_texts_arrive_as_they_are(connection: PostgresqlConnection, values: list
 
 @settings(max_examples=30, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(st.binary(max_size=40), max_size=8), st.lists(st.booleans(), max_size=8))
-def test_bytes_and_booleans_too(connection: PostgresqlConnection, values: list[bytes], flags: list[bool]) -> None:
+def test_arrays_of_bytes_and_booleans_arrive_as_they_are(
+    connection: PostgresqlConnection, values: list[bytes], flags: list[bool]
+) -> None:
     found = connection.execute(
         Sql("select :values::bytea[], :flags::boolean[]", {"values": byteas(values), "flags": booleans(flags)})
     )

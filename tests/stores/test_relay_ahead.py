@@ -58,7 +58,7 @@ def ask(store: Store, connection: Connection) -> tuple[Any, Any]:
     return executor, begin(steps.rows.fetch([stream], limit=ROWS), executor)
 
 
-def test_it_is_whole_after_other_statements(store: Store, connection: Connection) -> None:
+def test_a_prefetched_page_is_whole_after_other_statements(store: Store, connection: Connection) -> None:
     executor, page = ask(store, connection)
     assert executor.execute(Sql("select 7")).rows == [(7,)]
     found = page()
@@ -67,7 +67,7 @@ def test_it_is_whole_after_other_statements(store: Store, connection: Connection
     assert executor.execute(Sql("select 8")).rows == [(8,)]
 
 
-def test_one_that_nobody_wants_is_dropped(store: Store, connection: Connection) -> None:
+def test_a_prefetched_page_that_nobody_wants_is_dropped(store: Store, connection: Connection) -> None:
     executor, _ = ask(store, connection)
     steps: Any = store.relay
     stream = Stream(EVERY_LANE, *Cursor(0, "1:1:"))
@@ -75,7 +75,7 @@ def test_one_that_nobody_wants_is_dropped(store: Store, connection: Connection) 
     assert len(again().rows) == 3
 
 
-def test_its_error_is_met_where_it_is_read(store: Store, connection: Connection) -> None:
+def test_the_error_of_a_prefetch_is_met_where_it_is_read(store: Store, connection: Connection) -> None:
     steps: Any = store.relay
     executor = steps.executor(connection)
 

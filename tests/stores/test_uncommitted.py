@@ -38,7 +38,9 @@ def test_an_event_added_after_the_commit_is_logged(engine: Engine, service: Serv
     assert warnings() == 1
 
 
-async def test_so_it_is_in_an_async_session(sqlite_url: str, service: Service, warnings: Warnings) -> None:
+async def test_an_event_added_after_the_commit_of_an_async_session_is_logged(
+    sqlite_url: str, service: Service, warnings: Warnings
+) -> None:
     engine = create_async_engine(sqlite_url.replace("sqlite:", "sqlite+aiosqlite:"))
     async with AsyncSession(engine) as session:
         await service.outbox.add_async(session, {}, type=TYPE)
@@ -48,7 +50,9 @@ async def test_so_it_is_in_an_async_session(sqlite_url: str, service: Service, w
     assert warnings() == 1
 
 
-def test_so_it_is_if_the_session_is_never_closed(engine: Engine, service: Service, warnings: Warnings) -> None:
+def test_an_uncommitted_event_is_logged_if_its_session_is_never_closed(
+    engine: Engine, service: Service, warnings: Warnings
+) -> None:
     service.outbox.add_many(Session(engine), [({}, {"type": TYPE})])
     gc.collect()
     assert warnings() == 1

@@ -108,7 +108,7 @@ def explored(call):
     ("kind", "client"),
     [("web", new_curl), ("web", old_curl), ("web", many_curls), ("rpc", old_channel), ("rpc", channel_of_coroutines)],
 )
-def test_the_explorer_refuses_it_and_a_harness_does_not(request, kind, client):
+def test_the_explorer_refuses_a_native_client_and_a_harness_does_not(request, kind, client):
     server = request.getfixturevalue(kind)
     with client(server.place) as call:
         assert f"a call to {server.place} with {'pycurl' if kind == 'web' else 'grpc'}" in explored(call)

@@ -141,7 +141,7 @@ def test_a_stand_in_answers(make: Callable[[str], Service], bank: Bank) -> None:
 
 
 @pytest.mark.parametrize("make", MAKING)
-def test_a_scenario_refuses_and_reaches_the_same(make: Callable[[str], Service], bank: Bank) -> None:
+def test_a_scenario_refuses_a_server_unless_it_is_listed(make: Callable[[str], Service], bank: Bank) -> None:
     with pytest.raises(AssertionError, match=r"was refused[^$]*servers=\['host:port'\]"):
         Scenario(make(bank.place)).publish(OrderPlaced("1")).run()
     assert bank.calls == []

@@ -189,7 +189,7 @@ def test_no_outside_call_after_begin() -> None:
             refused()
 
 
-async def test_the_same_for_coroutines() -> None:
+async def test_an_async_context_records_effects_and_events_as_a_plain_one_does() -> None:
     database = Database()
 
     async def charge(ctx: AsyncContext[Database]) -> None:

@@ -199,7 +199,9 @@ class TestOnePromiseBroken(Bench):
         _, said, instead = PROMISES[broken]
         return Misspoken(open_store(url), said, instead)
 
-    def test_its_test_fails(self, broken: str, store: Misspoken, request: pytest.FixtureRequest) -> None:
+    def test_a_store_that_breaks_a_promise_fails_the_test_of_that_promise(
+        self, broken: str, store: Misspoken, request: pytest.FixtureRequest
+    ) -> None:
         test = PROMISES[broken][0]
         suite = Suite()
         names = test.__code__.co_varnames[1 : test.__code__.co_argcount]

@@ -47,7 +47,7 @@ def test_a_handler_that_moves_to_an_existing_consumer_on_a_queue_does_not_run_ag
 
 
 @pytest.mark.parametrize("stays", [True, False], ids=["renamed", "forgotten"])
-def test_nor_on_a_log_that_has_lost_its_events(ends, stays):
+def test_a_handler_that_moves_to_an_existing_consumer_on_a_log_that_has_lost_its_events_does_not_run_again(ends, stays):
     hand_over(ends, stays=stays)
     ends.stop()
     ends.lose_topic(f"{ends.topic}-paid")

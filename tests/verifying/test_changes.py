@@ -159,7 +159,7 @@ def test_a_handler_that_has_moved_to_this_consumer_does_not_get_its_old_events(e
 
 
 @pytest.mark.parametrize("broker", ["memqueue"])
-def test_nor_does_a_consumer_whose_queue_is_younger_than_they_are(ends):
+def test_a_consumer_does_not_get_events_that_are_older_than_its_queue(ends):
     ends.start()
     ends.add("a1")
     ends.compared()

@@ -58,7 +58,7 @@ def test_events_that_do_not_come_are_seldom_looked_for(ends, backlog, why):
     assert 0 < found.rounds(68) <= 68 * 300
 
 
-def test_on_queues_they_are_looked_for_in_every_fifth_round(backlog):
+def test_on_queues_events_that_do_not_come_are_looked_for_in_every_fifth_round(backlog):
     found = backlog(has_positions=False)
     assert [bool(found.rounds(1)) for _ in range(11)] == [True, *[False] * 4, True, *[False] * 4, True]
     assert found.progress.caught_up_to.call_count == 10

@@ -42,7 +42,7 @@ def test_an_event_that_a_killed_relay_has_published_and_not_kept_overtakes_the_c
 
 
 @on_both_stores
-def test_so_does_a_delayed_one(ends):
+def test_a_delayed_event_that_a_killed_relay_has_published_overtakes_the_copy(ends):
     ends.start()
     lost, handled, later = add(ends, "a"), add(ends, "b"), add(ends, "a", delay=timedelta(hours=1))
     until(lambda: ends.missing() == [lost] and ends.sql("select 1 from {s}.delayed", 0))

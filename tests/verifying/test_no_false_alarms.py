@@ -28,7 +28,7 @@ def rounds_pass(ends):
 
 
 @on_log_and_queue
-def test_a_slow_handler(ends):
+def test_events_behind_a_slow_handler_are_not_missing(ends):
     goes_on = threading.Event()
     ends.consume(effects=True, before=lambda order: goes_on.wait(HANG_S), timeout_s=2 * HANG_S)
     ends.start()
@@ -74,7 +74,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
 
 
 @on_log_and_queue
-def test_a_pause(ends):
+def test_events_of_a_paused_consumer_are_not_missing(ends):
     ends.start()
     ends("consumers", "pause", ends.name, "--yes")
     ends.stop("stock")
@@ -129,7 +129,7 @@ def test_an_event_that_an_upcaster_drops(ends):
     assert ends.effects() == ["b1"]
 
 
-def test_without_an_inbox_it_leaves_no_row_since_no_purge_would_remove_it(ends):
+def test_without_an_inbox_a_dropped_event_leaves_no_row_since_no_purge_would_remove_it(ends):
     drop_key_a(ends, inbox=False)
     ends.published()
     until(lambda: not any(one["lag"] for one in ends.json("status")["consumers"]))

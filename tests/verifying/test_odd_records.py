@@ -82,7 +82,9 @@ def test_a_manifest_with_names_too_long_for_an_index_is_a_warning_and_the_next_i
 
 @pytest.mark.needs("postgresql")
 @pytest.mark.usefixtures("process_logging")
-def test_so_is_one_that_only_the_encoding_of_the_database_makes_too_long(monkeypatch, topic_prefix, postgresql_url, tmp_path):
+def test_a_manifest_that_only_the_encoding_of_the_database_makes_too_long_is_a_warning(
+    monkeypatch, topic_prefix, postgresql_url, tmp_path
+):
     random = Random(1)
     names = {name: odd.noise(random, chars, 0x100, 0x7FF) for name, chars in (("source", 512), ("outbox", 256), ("epoch", 256))}
     with ExitStack() as stack:

@@ -61,7 +61,7 @@ def test_a_new_consumer_reads_from_its_start(forgetful, start):
     assert until(lambda: forgetful.effects("tally") or forgetful.dead()) == ["a1"]
 
 
-def test_a_redrive_runs(ends):
+def test_a_redriven_message_runs_although_the_inbox_has_forgotten_it(ends):
     failures = [Permanent("not yet")]
 
     def fail_once(order):
@@ -89,7 +89,7 @@ def test_a_reset_backwards_runs_it_again_and_says_so_before(forgetful):
 
 @on_both_stores
 @pytest.mark.parametrize(("command", "position"), [("topics recover", 99), ("topics recover", 0), ("consumers reset", 99)])
-def test_after_the_position_was_lost_it_is_a_dead_letter(forgetful, command, position):
+def test_after_the_position_was_lost_an_old_copy_is_a_dead_letter(forgetful, command, position):
     ends = forgetful
     ends.add("a2")
     ends.published()

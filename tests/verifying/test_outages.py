@@ -61,6 +61,6 @@ def test_a_purge_waits_for_the_repair(back):
     assert purge(back) == ["a1", "b1"]
 
 
-def test_but_not_for_ever(back):
+def test_a_purge_does_not_wait_for_the_repair_for_ever(back):
     back.sql("update {s}.manifests set since = since - :by", by=16 * DAY_S)
     assert purge(back) == ["b1"]

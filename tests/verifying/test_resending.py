@@ -61,7 +61,7 @@ def test_an_event_whose_key_has_gone_on_is_dead_and_holds_nothing(ends, effects)
     assert ends.json("dead", "redrive", "--consumer", ends.name, "--dry-run")["overtaken"] == 1
 
 
-def test_it_runs_late_if_the_consumer_says_so(ends):
+def test_an_overtaken_copy_runs_late_if_the_consumer_says_so(ends):
     ends.consume(late="run")
     ends.start()
     ends.add("a1", "a2", lost={"a1"})

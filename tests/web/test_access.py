@@ -127,7 +127,7 @@ def test_wrong_tokens_are_refused_and_not_repeated(setting: str) -> None:
 
 
 @one_store
-def test_it_starts_only_with_a_way_in_and_never_shows_it(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_dashboard_starts_only_with_a_login_and_never_shows_its_tokens(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ConfigError, match="no login"):
         web.app(shop.service)
     with pytest.raises(ConfigError, match="no login"):

@@ -180,7 +180,7 @@ def edit(page: Page) -> None:
     ],
     ids=["script", "no script"],
 )
-def test_every_act(shop: Shop, options: dict[str, Any]) -> None:
+def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[str, Any]) -> None:
     posted: list[str] = []
     with browsing(shop, "Unauthorized", **options) as page:
         root = page.url.rstrip("/")

@@ -246,7 +246,9 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
 
 
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_nor_is_a_write_that_had_been_allowed_already(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_write_that_was_allowed_before_the_thread_was_abandoned_is_not_committed(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The handler goes on when the other thread waits for its statement, or else when that has rolled back."""
     may_write, has_tried, before = threading.Event(), threading.Event(), GuardedSqlite.check_statement
 

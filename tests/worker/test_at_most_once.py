@@ -66,7 +66,7 @@ def test_a_deadlock_is_no_reason_to_run_again(desk: Desk) -> None:
 
 
 @POSTGRESQL
-def test_nor_is_a_database_that_went_away_under_the_run(desk: Desk) -> None:
+def test_a_database_that_went_away_under_the_run_is_no_reason_to_run_again(desk: Desk) -> None:
     runs = counting(desk, lambda ctx: ctx.connection.execute("select pg_terminate_backend(pg_backend_pid())"))
     runner = desk.runner()
     batch = Batch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")))
@@ -113,7 +113,7 @@ def test_a_stop_works_off_what_is_acknowledged_already(desk: Desk, broker: Memor
 
 @POSTGRESQL  # on SQLite the other one waits for the handler
 @fast_time
-def test_so_does_a_worker_that_gives_its_partitions_to_another(desk: Desk, broker: MemoryBroker) -> None:
+def test_a_worker_that_gives_its_partitions_to_another_works_off_what_is_acknowledged(desk: Desk, broker: MemoryBroker) -> None:
     go_on = gated(desk, broker)
     with working(desk, broker, member="one"):
         until(lambda: lag(desk, broker) == 0)

@@ -114,7 +114,7 @@ def test_a_commit_of_the_handler_is_found_and_charged_to_whom_it_belongs(desk: D
     assert desk.effects() == ["1"]
 
 
-def test_one_that_has_failed_runs_alone_and_knows_its_attempt_and_what_waited_comes_together(desk: Desk) -> None:
+def test_a_failed_message_runs_alone_and_knows_its_attempt_and_what_waited_comes_together(desk: Desk) -> None:
     calls: list[tuple[list[str], int]] = []
     broken = True
 
@@ -290,7 +290,7 @@ def test_a_suspect_runs_alone(desk: Desk) -> None:
     assert calls == [["1"], ["2"]]
 
 
-async def test_coroutines(store: Store) -> None:
+async def test_a_failed_batch_of_a_coroutine_is_run_one_by_one(store: Store) -> None:
     desk = Desk(store)
     calls: CALLS = []
 

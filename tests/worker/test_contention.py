@@ -229,7 +229,7 @@ def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout_the
 
 
 @only_postgresql
-def test_it_counts_as_one_also_where_the_handler_asked_nothing_more(desk: Desk) -> None:
+def test_a_transaction_ended_for_silence_counts_as_a_timeout_if_the_handler_asked_nothing_more(desk: Desk) -> None:
     """The gate and COMMIT meet it, in a pipeline: the server says why, and ends the connection."""
 
     def handler(event: Placed, ctx: Any) -> None:

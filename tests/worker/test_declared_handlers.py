@@ -47,7 +47,7 @@ def of_one(thing: Thing, ctx: Context[Any]) -> None: ...
         (nothing, "takes (event) or (event, ctx)"),
     ],
 )
-def test_it_is_refused(handler: Callable[..., Any], says: str) -> None:
+def test_a_handler_that_could_never_work_is_refused_where_it_is_declared(handler: Callable[..., Any], says: str) -> None:
     consumer = Service("things").consumer("stock")
     with pytest.raises(ConfigError) as caught:
         consumer.handle(Thing)(handler)

@@ -46,7 +46,7 @@ def test_a_record_becomes_an_event_with_its_name_and_queue() -> None:
     assert read(consumer(), record(key=b"")).queue == OrderingKey(TOPIC, True, b"")
 
 
-def test_versions() -> None:
+def test_a_record_runs_unless_its_version_is_newer_than_the_handlers() -> None:
     run, newer = DecodeResult.RUN, DecodeResult.NEWER
     for version, verdict in ((b"1", run), (b"2", run), (b"3", newer), (b"99", newer)):
         assert read(consumer(), record(("ce_dataversion", version))).decoded is verdict

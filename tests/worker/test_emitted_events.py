@@ -33,7 +33,7 @@ def test_events_are_published_in_the_order_in_which_handlers_add_them_however_th
     assert [order for _, order in emitted(desk)] == ["a emitted", "a added", "b emitted", "b added"]
 
 
-def test_so_it_is_with_coroutines(desk: Desk) -> None:
+def test_events_are_published_in_the_order_in_which_coroutines_add_them(desk: Desk) -> None:
     async def handler(event: Placed, ctx: Any) -> None:
         ctx.emit(Booked(f"{event.order} emitted"))
         await desk.service.outbox.add_async(ctx.connection, Booked(f"{event.order} added"))

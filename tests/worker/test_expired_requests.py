@@ -18,7 +18,7 @@ class Cancel:
     order: str
 
 
-def test_it_is_refused_again_after_a_neighbour_has_failed(desk: Desk) -> None:
+def test_an_expired_request_is_refused_again_after_a_neighbour_has_failed(desk: Desk) -> None:
     def handler(request: Cancel) -> None:
         raise Permanent("no")
 

@@ -45,7 +45,7 @@ def broker() -> Iterator[Broker]:
 
 
 @fast_time
-def test_with_one_connection_it_goes_on_and_the_pulse_comes_first(
+def test_with_one_connection_a_worker_goes_on_and_the_pulse_comes_first(
     pg_database: str, broker: Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
     role = f"few_{uuid.uuid4().hex[:12]}"

@@ -108,7 +108,7 @@ def test_a_message_that_fails_only_behind_others_is_charged_nothing(desk: Desk) 
     assert desk.attempts() == [(str(n), 1) for n in range(20)]
 
 
-def test_nor_is_one_that_was_parked_behind_its_key(desk: Desk) -> None:
+def test_a_parked_message_that_fails_only_behind_others_is_charged_nothing(desk: Desk) -> None:
     def fails(event: Placed, ctx: Any) -> None:
         raise ValueError
 
@@ -151,7 +151,7 @@ def test_many_events_are_emitted_by_the_outbox_too(desk: Desk) -> None:
     assert [row for row in found if row[0] in ids] == [(ids[0], "bookings.events"), (ids[1], "elsewhere")]
 
 
-def test_without_end_and_success_on_the_last_attempt(desk: Desk) -> None:
+def test_a_message_with_endless_retries_is_processed_when_an_attempt_succeeds(desk: Desk) -> None:
     def handler(event: Placed, ctx: Any) -> None:
         if ctx.attempt < 8:
             raise ValueError

@@ -68,7 +68,7 @@ def test_emitted_messages_commit_with_the_effect_and_derive_their_ids(desk: Desk
     assert log.read() == []
 
 
-def test_one_message_goes_too(desk: Desk, log: Log) -> None:
+def test_a_single_emitted_message_goes_into_the_log(desk: Desk, log: Log) -> None:
     desk.declare(lambda event, ctx: ctx.emit(Booked(event.order)))
     assert by_message(desk, "a") == ["processed"]
     assert len(log.read()) == 1

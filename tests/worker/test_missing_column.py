@@ -68,13 +68,13 @@ def test_a_worker_that_runs_stops_and_no_message_is_charged(desk, broker, withou
     assert desk.attempts() == [("1", 1)]
 
 
-def test_a_relay_does_not_start(desk, broker, without):
+def test_a_relay_does_not_start_if_a_column_is_missing(desk, broker, without):
     with without("held", "owner_request") as refused, refused:
         Relay(desk.store, broker, hooks=relay_hooks).run(threading.Event())
 
 
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
-def test_nor_are_groups_in_the_database_taken_for_away(desk, without):
+def test_a_missing_column_in_the_tables_of_groups_is_no_outage(desk, without):
     groups = GroupsConnection(desk.store)
     with without("group_positions", "epoch") as refused, refused:
         groups.run(desk.store.groups.positions("g"))

@@ -50,7 +50,7 @@ def retry_the_original(desk):
 @pytest.mark.parametrize(
     ("inbox", "outcome", "ran"), [(True, "conflict", ["original"]), (False, "processed", ["other", "original"])]
 )
-def test_the_other_is_retried_first(desk, release, inbox, outcome, ran):
+def test_the_original_still_runs_when_its_namesake_is_retried_first(desk, release, inbox, outcome, ran):
     original(desk, release)
     release(inbox=False, other=OSError)
     assert desk.deliver(desk.record("1", "other")) == ["parked"]
@@ -62,7 +62,7 @@ def test_the_other_is_retried_first(desk, release, inbox, outcome, ran):
 
 
 @pytest.mark.parametrize("is_redriven", [False, True])
-def test_the_other_is_a_dead_letter(desk, release, is_redriven):
+def test_the_original_still_runs_when_its_namesake_is_a_dead_letter(desk, release, is_redriven):
     original(desk, release)
     release(inbox=False, other=Permanent("no"))
     assert desk.deliver(desk.record("1", "other")) == ["dead"]

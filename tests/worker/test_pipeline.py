@@ -202,7 +202,7 @@ def test_a_write_whose_result_is_read_costs_one_rollback(pg: Desk) -> None:
 
 
 @pytest.mark.parametrize("slow", [False, True])
-async def test_coroutines(pg: Desk, slow: bool) -> None:
+async def test_a_failed_or_slow_write_of_a_coroutine_is_charged_to_its_own_message(pg: Desk, slow: bool) -> None:
     went_on: list[str] = []
 
     async def handler(event: Placed, ctx: Any) -> None:
@@ -304,7 +304,7 @@ def test_the_same_handler_runs_on_every_store(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("other", ["effects", "batch"])
-def test_it_is_for_ordinary_handlers(other: str) -> None:
+def test_a_pipeline_is_refused_for_handlers_that_gain_nothing_from_it(other: str) -> None:
     with pytest.raises(ConfigError, match=f"{other}=True gains nothing"):
         Service("shop").consumer("stock").handle(Placed, pipeline=True, **{other: True})
 

@@ -109,7 +109,7 @@ def test_what_a_handler_leaves_reaches_no_other_client(desk, ending):
             assert on_each_session(desk.store.url, SESSIONS, SESSION_STATE) == as_new, what
 
 
-def test_nor_what_a_coroutine_leaves(desk):
+def test_what_a_coroutine_leaves_reaches_no_other_client(desk):
     async def handler(event, ctx):
         await ctx.connection.execute(LEFT[event.order.rstrip("!")])
         assert "!" not in event.order
@@ -128,14 +128,14 @@ def test_nor_what_a_coroutine_leaves(desk):
     assert [one.outcome.value for one in deliveries] == ["processed", "parked"] * len(LEFT)
 
 
-def test_nor_a_server_cursor_with_hold(desk):
+def test_a_server_cursor_with_hold_reaches_no_other_client(desk):
     kept = []
     desk.declare(lambda event, ctx: kept.append(ctx.connection.cursor("mine", withhold=True).execute("select 1")))
     assert one_by_one(desk, 1) == ["processed"]
     kept.pop().close()
 
 
-def test_nor_what_is_left_while_reading(desk):
+def test_what_is_left_while_reading_reaches_no_other_client(desk):
     def handler(event, ctx):
         with ctx.reading() as db:
             db.execute(LEFT["a lock"])
@@ -225,7 +225,7 @@ def test_settings_that_an_orm_makes_at_connecting_hold_in_each_transaction(desk)
     assert found == ["public, bothends"] + ["a;bnorth :x"] * SESSIONS
 
 
-def test_they_hold_after_an_earlier_handler_of_the_transaction_has_changed_a_setting(desk):
+def test_an_orms_settings_apply_after_an_earlier_handler_of_the_transaction_has_changed_one(desk):
     found = []
 
     def connected(driver, _record):

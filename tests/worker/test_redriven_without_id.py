@@ -77,7 +77,7 @@ def states(url: str) -> list[str]:
 
 
 @pytest.mark.parametrize("effects", [False, True], ids=["ordinary", "effects"])
-def test_it_is_handled_once(url: str, effects: bool) -> None:
+def test_a_redriven_message_whose_id_is_found_now_is_handled_once(url: str, effects: bool) -> None:
     done: list[str] = []
     with Harness(reading("number", done, effects=effects), database=url) as h:
         publish(h, {"no": "1", "nr": "a"}, {"no": "2", "nr": "b"}, {"no": "1", "nr": "a"})
@@ -91,7 +91,7 @@ def test_it_is_handled_once(url: str, effects: bool) -> None:
     assert states(url) == ["done"] * 3
 
 
-def test_one_that_has_none_still_is_dead_again(url: str) -> None:
+def test_a_redriven_message_that_still_has_no_id_is_dead_again(url: str) -> None:
     done: list[str] = []
     with Harness(reading("number", done), database=url) as h:
         publish(h, {"no": "1"})

@@ -59,7 +59,7 @@ def test_an_event_a_pause_and_a_stop_wake_it(desk: Desk, broker: Any) -> None:
         until_it_rests(worker)
 
 
-def test_it_polls_seldom_while_a_handler_waits(desk: Desk, broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_polls_seldom_while_a_handler_waits(desk: Desk, broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     begun, may_end, waits, poll = threading.Event(), threading.Event(), list[float](), LogSubscription.poll
 
     def noted(subscription: LogSubscription, max_records: int, timeout_s: float) -> Any:

@@ -110,7 +110,7 @@ def test_an_event_emitted_in_a_savepoint_that_is_rolled_back_is_not_published(de
 
 @POSTGRESQL
 @pytest.mark.parametrize("way", PSYCOPG_WAYS)
-def test_so_it_is_with_psycopgs_own_ways(desk: Desk, way: str) -> None:
+def test_an_event_in_a_savepoint_that_psycopg_rolls_back_is_not_published(desk: Desk, way: str) -> None:
     check(desk, PSYCOPG_WAYS[way], lambda ctx, order: ctx.emit(Booked(order)))
     ids_too(desk)
 
@@ -260,7 +260,7 @@ async def test_a_coroutines_event_in_a_savepoint_that_is_rolled_back_is_not_publ
 
 
 @POSTGRESQL
-async def test_so_it_is_with_psycopgs_own_block_for_coroutines(desk: Desk) -> None:
+async def test_a_coroutines_event_in_a_block_that_psycopg_rolls_back_is_not_published(desk: Desk) -> None:
     await check_async(desk, lambda ctx: ctx.connection.transaction(), lambda ctx, order: ctx.emit(Booked(order)))
     ids_too(desk)
 

@@ -335,7 +335,7 @@ def test_effects_and_ordinary_messages_of_one_batch_keep_their_order(desk: Desk)
     assert order == ["1", "2", "3", "4", "5"]
 
 
-async def test_async_effects(desk: Desk) -> None:
+async def test_the_effect_of_a_coroutine_is_called_once_for_a_message_and_its_copy(desk: Desk) -> None:
     calls: list[str] = []
 
     async def call(key: str) -> int:

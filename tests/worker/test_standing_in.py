@@ -72,7 +72,7 @@ def test_a_stand_in_that_cannot_ask_for_the_password_says_so_in_advance(caplog: 
 
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize("store", ["postgresql"], indirect=True)
-def test_its_sessions_are_renewed_although_its_transaction_has_locked_its_key(desk: Desk) -> None:
+def test_a_workers_sessions_are_renewed_although_its_transaction_has_locked_its_key(desk: Desk) -> None:
     leased_by_a(desk)
     with closing(desk.store.connect()) as first, closing(desk.store.connect()) as second:
         mine, _ = (run(desk.store.sessions.of(w).open(c.driver, LEASE_S), c) for w, c in (("a", first), ("b", second)))

@@ -99,7 +99,7 @@ def test_a_batch_handlers_transactions_are_soon_full(desk: Desk) -> None:
     assert len(sizes) <= 6, sizes
 
 
-def test_one_that_takes_longer_ends_and_leaves_no_row_of_what_has_not_run(desk: Desk) -> None:
+def test_a_transaction_that_takes_too_long_ends_and_leaves_no_row_of_what_has_not_run(desk: Desk) -> None:
     timed(desk, 0.06)
     records = [desk.record(str(n), f"k{n}") for n in range(5)]
     assert desk.deliver(*records) == ["processed", "processed", "open", "open", "open"]
@@ -121,7 +121,7 @@ def test_what_comes_after_the_end_waits_with_it(desk: Desk) -> None:
     assert desk.effects() == ["1", "2"]
 
 
-def test_every_death_of_such_a_transaction(desk: Desk) -> None:
+def test_no_death_of_a_transaction_that_takes_too_long_loses_or_doubles_an_effect(desk: Desk) -> None:
     timed(desk, 0.06)
     records = [desk.record(str(n), f"k{n}") for n in range(6)]
     assert each_death(desk, lambda runner: Batch(runner.config, desk.read(*records)).commands()) > 5

@@ -212,7 +212,7 @@ async def test_an_own_coroutine_that_got_a_part_of_the_run_must_be_awaited(desk:
     await fails_and_names(desk, forget, OWN[given][0])
 
 
-async def test_so_must_an_inner_function_that_uses_the_context(desk: Desk) -> None:
+async def test_an_inner_function_that_uses_the_context_must_be_awaited(desk: Desk) -> None:
     await fails_and_names(desk, forget_an_inner_function, "forget_an_inner_function.<locals>.inner")
 
 

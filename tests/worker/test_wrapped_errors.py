@@ -99,7 +99,7 @@ def test_a_lock_that_a_batch_meets_is_no_answer_whatever_the_handler_makes_of_it
 
 
 @POSTGRESQL
-def test_so_it_is_with_coroutines(desk: Desk) -> None:
+def test_a_lock_that_a_coroutine_meets_is_no_answer_whatever_it_makes_of_it(desk: Desk) -> None:
     seen = threading.Event()
 
     async def handler(event: Placed, ctx: Any) -> None:

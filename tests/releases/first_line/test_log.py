@@ -35,7 +35,7 @@ def tables(connection):
     return connection.execute("select t.name, c.* from sqlite_master t, pragma_table_info(t.name) c order by 1, 2").fetchall()
 
 
-def test_it_keeps_its_identity_and_positions_and_gets_the_tables_of_a_new_log(log):
+def test_an_upgraded_log_has_its_old_identity_and_positions_and_the_tables_of_a_new_one(log):
     [(identity,)] = log.execute("select value from meta where name = 'id'")
     positions = log.execute("select grp, name, number, offset from positions join topics on id = topic").fetchall()
     with opened() as broker, opened("anew.db") as anew, closing(sqlite3.connect("anew.db")) as new_log:

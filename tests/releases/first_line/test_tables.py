@@ -87,7 +87,7 @@ def by_hand(store, text):
             connection.executescript(f"begin; {text} commit;")
 
 
-def test_they_become_the_tables_of_a_new_database(store):
+def test_the_first_tables_become_those_of_a_new_database(store):
     before = schema.status(store)
     assert (before.version, before.pending[:2], before.ok) == (5, ["first_line", "0002_markers"], False)
     assert schema.apply(store) == [f"{name} up" for name in before.pending]
@@ -95,7 +95,7 @@ def test_they_become_the_tables_of_a_new_database(store):
     assert schema.apply(store) == []
 
 
-def test_the_script_does_the_same(site, store):
+def test_the_script_makes_the_first_tables_those_of_a_new_database(site, store):
     before = rows.tables(site)
     text = schema.script(store, first_line=True)
     assert text.startswith("-- Not for a rolling upgrade")
@@ -112,7 +112,7 @@ def test_the_script_for_todays_version_5_fails_on_them(site, store):
     assert rows.tables(site) == before
 
 
-def test_also_after_a_client_went_through_that_script_in_spite_of_its_errors(store):
+def test_the_first_tables_are_upgraded_after_a_client_ran_the_wrong_script_in_spite_of_its_errors(store):
     with closing(store.connect()) as connection:
         for statement in statements(schema.script(store, since=5), ""):
             with suppress(psycopg.errors.UndefinedColumn, sqlite3.OperationalError):
@@ -122,7 +122,7 @@ def test_also_after_a_client_went_through_that_script_in_spite_of_its_errors(sto
     assert definitions(store) == new_tables(store)
 
 
-def test_nothing_runs_on_them(store):
+def test_nothing_runs_on_the_first_tables(store):
     with pytest.raises(ConfigError, match=r"the tables of the first release.*; run `bothends schema apply`"):
         schema.need(store)
 
@@ -135,7 +135,7 @@ def test_a_part_of_the_first_line_is_refused(site, store):
     assert rows.tables(site) == before
 
 
-def test_they_can_be_removed(store):
+def test_the_first_tables_can_be_removed(store):
     schema.apply(store, 0)
     assert schema.shape(store) == (0, schema.status(store).latest, 1, False, ())
 
@@ -163,7 +163,7 @@ def test_the_lease_of_a_relay_that_was_killed_elsewhere_is_waited_for(store, mon
     assert sum(text.startswith("migration_waits") for text in caplog.messages) == 1
 
 
-def test_one_that_was_killed_on_this_machine_is_not(store, caplog):
+def test_the_lease_of_a_relay_that_was_killed_on_this_machine_is_not_waited_for(store, caplog):
     lease(store, f"{this_process()}0")
     assert schema.apply(store)[0] == "first_line up"
     assert not caplog.messages

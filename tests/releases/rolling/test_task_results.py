@@ -72,7 +72,7 @@ def settled(project, count):
     project.until(lambda: project.sql(f"select count(*) from {project.table('inbox')} where state <> 'k'") == [(count,)])
 
 
-def test_they_run_once_and_their_status_is_true_after_failures_and_a_kill(project):
+def test_calls_on_an_old_worker_run_once_and_their_status_is_true_after_failures_and_a_kill(project):
     ids = value(project, "[flaky.enqueue(until).id for until in (1, 2, 3)]")
     start_old(project, "relay")
     supervisor = start_old(project, "work")

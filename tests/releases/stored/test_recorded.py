@@ -56,7 +56,7 @@ def check(take_over, monkeypatch):
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_on_sqlite(release, check, tmp_path):
+def test_recorded_data_is_taken_over_on_sqlite(release, check, tmp_path):
     check(Site(release, tmp_path))
 
 
@@ -65,10 +65,10 @@ def test_a_file_that_the_second_release_stamped_as_its_own(check, tmp_path):
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_on_postgresql(release, check, tmp_path, pg_database):
+def test_recorded_data_is_taken_over_on_postgresql(release, check, tmp_path, pg_database):
     check(Site(release, tmp_path, pg_database))
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_on_the_newest_postgresql(release, check, tmp_path, pg18_database):
+def test_recorded_data_is_taken_over_on_the_newest_postgresql(release, check, tmp_path, pg18_database):
     check(Site(release, tmp_path, pg18_database))

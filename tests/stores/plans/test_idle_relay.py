@@ -33,7 +33,9 @@ def idle(url, reads):
 
 @pytest.mark.parametrize("delayed", [pytest.param(20_000, id="many"), pytest.param(1_000_000, id="a million")])
 @pytest.mark.parametrize("database", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql")), "sqlite"])
-def test_it_reads_at_most_twice_as_much_as_without_them(request, tmp_path, monkeypatch, database, delayed):
+def test_an_idle_relay_reads_at_most_twice_as_much_with_delayed_events_as_without(
+    request, tmp_path, monkeypatch, database, delayed
+):
     url = f"sqlite:///{tmp_path}/shop.db" if database == "sqlite" else request.getfixturevalue("pg_database")
     store = open_store(url)
     schema.apply(store)

@@ -86,7 +86,9 @@ def too_costly(shop, monkeypatch, *excused, source="poll", **settings):
 
 @pytest.mark.parametrize(("plans", "source"), [("auto", "poll"), ("force_generic_plan", "wal")])
 @pytest.mark.parametrize("statistics", [False, True], ids=["without statistics", "with statistics"])
-def test_on_postgresql(on_postgresql, monkeypatch, statistics, plans, source):
+def test_no_recurring_statement_reads_more_from_full_tables_on_postgresql(
+    on_postgresql, monkeypatch, statistics, plans, source
+):
     if statistics:
         on_postgresql.sql("analyze")
     excused = [READ_WHOLE_IF_GENERIC] * (plans != "auto")
@@ -96,7 +98,7 @@ def test_on_postgresql(on_postgresql, monkeypatch, statistics, plans, source):
 
 
 @pytest.mark.parametrize("statistics", [False, True], ids=["without statistics", "with statistics"])
-def test_on_sqlite(on_sqlite, monkeypatch, statistics):
+def test_no_recurring_statement_reads_more_from_full_tables_on_sqlite(on_sqlite, monkeypatch, statistics):
     if statistics:
         on_sqlite.sql("analyze")
     found = too_costly(on_sqlite, monkeypatch)
