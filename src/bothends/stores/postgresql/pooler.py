@@ -123,7 +123,7 @@ class Pooler:
         return [self._keep, *self.corrections, *self.setup]
 
     def before_commit(self, *, occupied: bool) -> list[Sql]:
-        """``occupied`` is ``Guard.left_session_state``. What a rollback would not undo is undone here, since the COMMIT may fail."""
+        """``occupied`` is ``Guard.left_session_state``. What a rollback would not undo is undone here: the COMMIT may fail."""
         texts = [_HOLD_UNTIL_THE_END, *_VACATE] if occupied else []
         return [Sql(text, rows=False) for text in (*texts, *self._gate())]
 
