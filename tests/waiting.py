@@ -7,8 +7,6 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from bothends.system.processes import is_stopped
-
 T = TypeVar("T")
 HANG_S = 90.0
 """Whatever takes longer hangs. No test chooses a limit of its own: give this one to ``join``, ``wait`` and ``result`` too."""
@@ -57,6 +55,7 @@ def until_none_left(left: Callable[[], int], *, wait: Callable[[Callable[[], boo
 
 def freeze(pid: int) -> None:
     """Sends SIGSTOP, and returns when the process has stopped or is gone. On a busy machine its threads run on until then."""
+    from bothends.system.processes import is_stopped  # this file is also imported beside earlier releases, which lack it
 
     def stands_still() -> bool:
         try:
