@@ -1,5 +1,6 @@
-"""Rules on who imports whom that ``[tool.importlinter]`` cannot say."""
+"""Rules on how the rooms are joined that ``[tool.importlinter]`` cannot say."""
 
+import ast
 import subprocess
 import sys
 import tomllib
@@ -29,3 +30,17 @@ print(*(name for name in sys.modules if name.startswith(("bothends.demo", "bothe
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == []
+
+
+def test_each_relay_and_worker_of_the_package_gets_its_features_from_the_wiring() -> None:
+    """Without them the engine runs all the same, and nothing says that no event is verified."""
+    needed = {"Relay": "hooks=wiring.relay_hooks", "Worker": "upgrade=wiring.upgrade"}
+    calls = [
+        (f"{path.relative_to(ROOT)}:{node.lineno}", name, {ast.unparse(keyword) for keyword in node.keywords})
+        for path in (ROOT / "src").rglob("*.py")
+        if any(f"{name}(" in path.read_text("utf-8") for name in needed)
+        for node in ast.walk(ast.parse(path.read_text("utf-8")))
+        if isinstance(node, ast.Call) and (name := ast.unparse(node.func).rpartition(".")[2]) in needed
+    ]
+    assert {name for _, name, _ in calls} == set(needed)
+    assert [place for place, name, keywords in calls if needed[name] not in keywords] == []
