@@ -183,7 +183,7 @@ GOALS = {
     "footprint": [6, 600, 16] * 2,
     "waiting": [1000, 16, 30],
     "rolling": [0] * 3,
-    "baseline": [1.1, 1.0],
+    "baseline": [1.1, 1.1, 1.0],
 }
 SMALLER: dict[str, dict[str, Any]] = {
     "idempotency": {"TRANSACTIONS": 3, "REQUESTS": 3},
