@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import shlex
 import sys
-import time
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -16,11 +13,11 @@ import typer
 
 from bothends.admin import causes, outbox
 from bothends.admin.console import Console, Database, actor, console
-from bothends.admin.dead_letters import LIST_MAX, letters, record_of, seen_now, show
+from bothends.admin.dead_letters import LIST_MAX, letters, record_of, show
 from bothends.admin.diffs import diff
 from bothends.admin.keys import later_versions
-from bothends.admin.redrive_preview import Preview, preview
 from bothends.cli.bodies import in_editor, read_body, warn_unreadable
+from bothends.cli.dead_redrive import MORE_MATCH, redrive_letters
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes, duration_option
 from bothends.cli.output import (
@@ -28,14 +25,12 @@ from bothends.cli.output import (
     app_options,
     as_json,
     ask,
-    complain,
     copyable,
     duration,
     echo,
     for_names,
     note,
     note_cut,
-    progress,
     say,
     table,
 )
@@ -46,9 +41,8 @@ from bothends.repairs import redrive_jobs
 from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import Filter, discard, edit
 from bothends.repairs.errors import NotThere
-from bothends.repairs.redrive import Decision, Outcome, decision, redrive, sort
-from bothends.stores.operations.dead_letter_rows import DeadLetter
-from bothends.stores.steps import Steps, run
+from bothends.repairs.redrive import Outcome, decision, redrive, sort
+from bothends.stores.steps import Steps
 
 __all__ = ["app"]
 
@@ -63,16 +57,8 @@ Name = Annotated[str | None, typer.Option("--name", metavar="NAME", help="The do
 Older = Annotated[float | None, duration_option("--older-than", "Time since it died")]
 Limit = Annotated[int, typer.Option("--limit", min=1, max=LIST_MAX, help="At most this many.")]
 Cause = Annotated[str, typer.Argument(metavar="FINGERPRINT", help="Its beginning is enough.")]
-_ENDS = ("redriven", "done", "waiting", "failed_again", "left")
-_PATIENCE_S = 5.0
-"""Seconds without progress after which a redrive without ``--wait`` leaves its job to the workers."""
-_MORE = ". More match, beyond --limit: redrive again for the rest"
-_SHOWN = 5
-"""Largest number of dead letters whose errors are shown after a redrive."""
-_RESENT = {
-    "late": "came late by a resend, and would run out of order (--skip-overtaken leaves these out)",
-    "maybe_handled": "may have been handled before a resend, and would take effect twice",
-}
+_CAUSES_SHOWN = 5
+"""Largest number of a database's causes that are offered when a fingerprint matches several."""
 
 
 @app.command("list")
@@ -260,7 +246,7 @@ def redrive_(
             stop_after_failures=stop_after_failures,
             decisions=decisions,
         )
-        _redrive(
+        redrive_letters(
             found,
             database,
             start,
@@ -367,7 +353,7 @@ def _cause(console: Console, fingerprint: str, consumer: str | None, service: st
             causes.causes(
                 database.store.admin,
                 Filter(consumer=name, fingerprint=fingerprint, prefixes=() if name else console.prefixes(database, service)),
-                _SHOWN,
+                _CAUSES_SHOWN,
             )
         )
     ]
@@ -489,129 +475,6 @@ def discard_(
         say(said + (f", {len(ids) - done} were before" if done < len(ids) else ""))
 
 
-def _redrive(
-    console: Console,
-    database: Database,
-    start: Callable[[Filter], Steps[int]],
-    wanted: Filter,
-    decisions: Mapping[str, Decision],
-    who: Actor,
-    *,
-    limit: int,
-    skip_overtaken: bool,
-    dry_run: bool,
-    detach: bool,
-    wait_s: float | None,
-    yes: bool,
-    json: bool,
-    app: str | None,
-) -> None:
-    """Starts a job for the dead letters that ``wanted`` selects, and follows it.
-
-    Exits with status 1 if one is or will be refused, if it stopped because too many failed again, or if it waited and not
-    all were handled in time.
-    """
-    admin = database.store.admin
-    chosen = database.ask_list(letters(admin, wanted, limit=limit))
-    more = len(chosen) == limit and bool(database.ask(letters(admin, wanted, limit=1, after=chosen[-1].cursor)))
-    seen = database.ask(seen_now(admin))
-    parts = run(preview(console, admin, chosen, decisions), database.connection)
-    line, counts = _foreseen(chosen, parts, more=more)
-    if dry_run:
-        as_json({**counts, "dry_run": True}) if json else say(line)
-        for text in [] if json else list(parts.refused.values())[:_SHOWN]:
-            note(text)
-        return
-    left_out = set(parts.overtaken if skip_overtaken else ())
-    todo = [letter.id for letter in chosen if letter.id not in left_out]
-    job: dict[str, Any] = dict.fromkeys((*_ENDS, "skipped", "refused"), 0) | {"id": None, "state": "finished", "refusals": []}
-    if todo:
-        ask(f"{line}. Redrive {len(todo) - len(parts.refused)} of them?", yes)
-        number = database.transact(partial(start, Filter(ids=todo, states=wanted.states, seen=seen)))
-        if not detach:
-            _follow(database, number, len(todo), who, wait_s)
-        job = database.ask(redrive_jobs.job(admin, number))
-    refusals = job["refusals"] or (list(parts.refused.values())[:_SHOWN] if job["left"] else [])
-    if json:
-        as_json(
-            {
-                **counts,
-                **{name: job[name] for name in _ENDS},
-                "job": job["id"],
-                "already": job["skipped"],
-                "refused": refusals,
-                "stopped": job["state"] == "stopped",
-            }
-        )
-    else:
-        ends = [f"{job[name]} {name.replace('_', ' ')}" for name in (*_ENDS, "skipped", "refused") if job[name]]
-        say(f"{line}; {', '.join(ends) or 'none redriven'}")
-        if job["state"] == "running" and job["left"]:
-            say(copyable(f"workers continue it as redrive job {job['id']}; `bothends dead jobs` shows its progress", app))
-        if len(chosen) < len(set(wanted.ids)):
-            say("dead letters that were already redriven, or do not match the filter, are left out")
-        for text in refusals:
-            complain(text)
-        if wait_s is not None and job["failed_again"]:
-            for letter in database.ask(letters(admin, Filter(ids=todo), limit=min(_SHOWN, job["failed_again"]))):
-                say(f"dead letter {letter.id}: {letter.error}")
-            say(copyable("`bothends dead show ID` shows the details", app))
-            say("a running worker has the code that it was started with: after a fix, restart it, then redrive again")
-    if job["state"] == "stopped":
-        complain("stopped: too many failed again", copyable("`bothends dead list --group fingerprint` shows why", app))
-    elif job["state"] == "cancelled":
-        complain(f"redrive job {job['id']} was cancelled", "redrive again for the rest")
-    elif job["state"] == "running" and wait_s is not None:
-        complain(f"not all were handled within {wait_s:.0f} s", copyable("is a worker running? `bothends status` shows", app))
-    elif not refusals and not (wait_s is not None and job["failed_again"]):
-        return
-    raise typer.Exit(1)
-
-
-def _foreseen(chosen: Sequence[DeadLetter], parts: Preview, *, more: bool) -> tuple[str, dict[str, Any]]:
-    """Returns the preview of a redrive as a sentence, and as the fields of its JSON."""
-    others = (
-        (len(parts.overtaken) - parts.unsure, "overtaken (later events of the key have been handled)"),
-        (parts.unsure, "perhaps overtaken (the broker did not answer, or later events have expired or are too many)"),
-        (len(parts.refused), "cannot be redriven"),
-        (len(parts.needless), "handled or waiting already"),
-        (len(parts.expired), "expired (requests past their deadline are closed, and not carried out)"),
-    )
-    reasons = Counter(letter.reason for letter in chosen if letter.old_copy)
-    line = f"{letters_of(len(chosen), [letter.consumer for letter in chosen])}: {len(parts.ready)} ready"
-    line += "".join(f", {count} {text}" for count, text in others if count)
-    line += "".join(f". {reasons[reason]} {text}" for reason, text in _RESENT.items() if reasons[reason])
-    return line + _MORE * more, {
-        "total": len(chosen),
-        "more": more,
-        "ready": len(parts.ready),
-        "overtaken": len(parts.overtaken),
-        "unsure": parts.unsure,
-        "overtaken_ids": parts.overtaken,
-        "refused_ids": list(parts.refused),
-        "needless": len(parts.needless),
-        "expired": len(parts.expired),
-        **{reason: reasons[reason] for reason in _RESENT},
-    }
-
-
-def _follow(database: Database, number: int, total: int, who: Actor, wait_s: float | None) -> None:
-    """Advances a redrive job until all is redriven, or with ``wait_s`` until all is handled. Ctrl-C cancels it."""
-    admin = database.store.admin
-    began = time.monotonic()
-    shown = 0
-    try:
-        with progress(f"job {number}", total) as advance:
-            for job in redrive_jobs.follow(database.connection, admin, number, patience_s=wait_s or _PATIENCE_S):
-                open_ = job["left"] + (job["waiting"] if wait_s else 0)
-                advance(total - open_ - shown)
-                shown = total - open_
-                if job["state"] != "running" or not open_ or (wait_s and time.monotonic() - began > wait_s):
-                    return
-    except KeyboardInterrupt:
-        database.transact(partial(redrive_jobs.cancel, admin, number, who))
-
-
 def _redrive_outbox(
     database: Database, wanted: Filter, limit: int, who: Actor, *, yes: bool, json: bool, dry_run: bool
 ) -> None:
@@ -622,7 +485,7 @@ def _redrive_outbox(
     more = len(found) > limit
     counts = {"total": len(chosen), "more": more}
     if dry_run:
-        as_json({**counts, "dry_run": True}) if json else say(amount(len(chosen), "dead event") + _MORE * more)
+        as_json({**counts, "dry_run": True}) if json else say(amount(len(chosen), "dead event") + MORE_MATCH * more)
         return
     if chosen:
         ask(f"Publish {amount(len(chosen), 'dead event')} again?", yes)
@@ -630,4 +493,4 @@ def _redrive_outbox(
     if json:
         as_json({**counts, "requested": asked})
     else:
-        say(f"{asked} asked for; a relay carries it out" + _MORE * more)
+        say(f"{asked} asked for; a relay carries it out" + MORE_MATCH * more)

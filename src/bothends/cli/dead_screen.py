@@ -149,6 +149,11 @@ def print_letter(
             for a in letter["audit"]
         ],
     )
+    _print_next_steps(letter, options)
+
+
+def _print_next_steps(letter: Mapping[str, Any], options: str) -> None:
+    """Prints the commands that can close an open dead letter, which depend on its reason."""
     unknown = [e["name"] for e in letter["effects"] if e["state"] in ("unknown", "in_progress")]
     if letter["state"] == "open" and letter["reason"] == "outcome_unknown" and unknown:
         redrive = f"bothends dead redrive {letter['id']}{options} --effect {shlex.quote(unknown[0])}"

@@ -291,18 +291,18 @@ class _Base:
         _check(self.driver.info.transaction_status)
         if self.pooler is None:
             return [*checks, COMMIT], len(checks)
-        before = [*self.pooler.before_commit(occupied=self._is_occupied()), *checks]
+        before = [*self.pooler.before_commit(left_session_state=self._has_session_state()), *checks]
         return [*before, COMMIT, *self.pooler.after_commit()], len(before)
 
     def _rolling_back(self) -> str:
-        return "rollback" if self.pooler is None else self.pooler.rollback(occupied=self._is_occupied())
+        return "rollback" if self.pooler is None else self.pooler.rollback(left_session_state=self._has_session_state())
 
-    def _is_occupied(self) -> bool:
+    def _has_session_state(self) -> bool:
         return isinstance(self.driver, Guard) and self.driver.left_session_state
 
     def _ended(self) -> None:
         """Notes that the statements of ``_committing`` or ``_rolling_back`` have run."""
-        if self.pooler is not None and self._is_occupied():
+        if self.pooler is not None and self._has_session_state():
             self.driver.left_session_state = False
 
     def _with_state(self, pooler: Pooler, statement: Sql) -> Calls[Result] | None:

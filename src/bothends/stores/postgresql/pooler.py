@@ -40,7 +40,7 @@ _HOLD_UNTIL_THE_END = """
                 else pg_advisory_xact_lock(classid::int4, objid::int4) end
     from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()"""
 """Takes the session's advisory locks for the transaction too, so that they protect its writes until these are committed."""
-_VACATE = (
+_CLEAR_SESSION = (
     "select pg_advisory_unlock_all()",
     "close all",
     "unlisten *",
@@ -122,18 +122,18 @@ class Pooler:
         """Returns what must follow RESET ALL in a transaction."""
         return [self._keep, *self.corrections, *self.setup]
 
-    def before_commit(self, *, occupied: bool) -> list[Sql]:
-        """``occupied`` is ``Guard.left_session_state``. What a rollback would not undo is undone here: the COMMIT may fail."""
-        texts = [_HOLD_UNTIL_THE_END, *_VACATE] if occupied else []
+    def before_commit(self, *, left_session_state: bool) -> list[Sql]:
+        """``left_session_state`` is the guard's. What a rollback would not undo is undone here: the COMMIT may fail."""
+        texts = [_HOLD_UNTIL_THE_END, *_CLEAR_SESSION] if left_session_state else []
         return [Sql(text, rows=False) for text in (*texts, *self._gate())]
 
     def after_commit(self) -> list[Sql]:
         """The ORM's settings last through the COMMIT, for deferred triggers. If it fails, they are rolled back."""
         return [*AS_NEW, self._keep] if self.setup else []
 
-    def rollback(self, *, occupied: bool) -> str:
+    def rollback(self, *, left_session_state: bool) -> str:
         """Returns one query of several statements. A transaction that has failed accepts none before its ROLLBACK."""
-        return "; ".join(["rollback", *self._gate(), *(_VACATE if occupied else ())])
+        return "; ".join(["rollback", *self._gate(), *(_CLEAR_SESSION if left_session_state else ())])
 
     def _gate(self) -> list[str]:
         return [] if self._key is None else [f"select pg_advisory_xact_lock_shared({self._key + 1})"]

@@ -122,23 +122,7 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
             version = int.from_bytes(first or b"", "big", signed=True)
             attributes = None if second is None else _text(second)
             deliver_at = None if third is None else int.from_bytes(third, "big", signed=True)
-        return (
-            xid,
-            seq,
-            0,
-            id,
-            source,
-            type,
-            topic,
-            key,
-            body,
-            content_type,
-            time,
-            version,
-            attributes,
-            headers,
-            deliver_at,
-        )
+        return (xid, seq, 0, id, source, type, topic, key, body, content_type, time, version, attributes, headers, deliver_at)
 
     return insert
 
