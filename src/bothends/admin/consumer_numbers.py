@@ -88,9 +88,7 @@ def _numbers_of(
         "processed_per_s": rounded((yield from _processed_per_s(admin, row.id))),
         "lag": None,
         "drain_s": None,
-        "hours": [
-            {"hour": one.hour, "handled": one.handled, "copies": one.copies, "redelivered": one.redelivered} for one in hours
-        ],
+        "hours": hours,
         "topics_lost": [LostTopic(at=at, topic=detail["topic"]) for at, target, _, detail in lost if target in names][:10],
         "positions_lost": [],
         "idle_s": rounded(min(row.started_age_s, progress_s)),

@@ -11,16 +11,15 @@ from bothends.admin.status_types import (
     ConsumerNumbers,
     ConsumerStatus,
     Finding,
-    HourCounts,
     OutboxNumbers,
-    RelayStatus,
-    SlotStatus,
 )
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
 from bothends.core.schedule import LATE_S
 from bothends.core.sources import ON_THE_WAY
 from bothends.errors import hint
+from bothends.stores.operations.consumer_counts import HourCounts
+from bothends.stores.operations.outbox_counts import RelayStatus, SlotStatus
 
 __all__ = ["HealthFinding", "findings", "of_consumer", "of_outbox", "unreachable"]
 

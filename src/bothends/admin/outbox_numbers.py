@@ -10,8 +10,6 @@ from bothends.admin.status_types import (
     DebeziumStatus,
     OutboxCounts,
     OutboxNumbers,
-    RelayStatus,
-    SlotStatus,
     TopicStatus,
 )
 from bothends.core.capacity import drain_s, rate_per_s
@@ -39,7 +37,7 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
     topics, counts = yield from _count_events(admin)
     rate_in, rate_out = yield from _rates(admin)
     relays = yield from outbox_counts.live_relays(admin)
-    slots = [_slot(one) for one in (yield from outbox_counts.slots(admin))]
+    slots = yield from outbox_counts.slots(admin)
     in_log = [one["retained_bytes"] or 0 for one in slots if one["carries"] == "messages" and one["wal_status"] != "missing"]
     lost = yield from losses.of_slots(admin, _RECENT_MAX)
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
@@ -55,40 +53,13 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
         "debezium": _debezium(debezium["unconfirmed"]) if debezium else None,
         "drain_s": None if in_log or debezium else rounded(drain_s(counts["waiting"], rate_in, rate_out)),
         "topics": [{**one, "oldest_age_s": rounded(one["oldest_age_s"])} for one in topics],
-        "relays": [_relay(one) for one in relays],
+        "relays": relays,
         "troubles": [*present, *map(troubles.as_json, [*late, *damaged])],
         "slots": slots,
         "slots_lost": [
             {"at": at, "slot": slot, "why": why, "after": detail["after"], "until": detail["until"]}
             for at, slot, why, detail in lost[:10]
         ],
-    }
-
-
-def _relay(relay: outbox_counts.LiveRelay) -> RelayStatus:
-    return {
-        "name": relay.name,
-        "host": relay.host,
-        "pid": relay.pid,
-        "state": relay.state,
-        "detail": relay.detail,
-        "wants": relay.wants,
-        "source": relay.source,
-        "reason": relay.reason,
-        "up_s": round(relay.up_s, 1),
-        "lanes": relay.lanes,
-    }
-
-
-def _slot(slot: outbox_counts.Slot) -> SlotStatus:
-    return {
-        "slot": slot.name,
-        "carries": "messages" if slot.carries_messages else "rows",
-        "position": slot.position,
-        "active": bool(slot.active),
-        "wal_status": slot.wal_status or "missing",
-        "retained_bytes": slot.retained_bytes,
-        "temporary": slot.temporary,
     }
 
 

@@ -1,13 +1,16 @@
 """Declares the fields of the status and its findings, for mypy and for the API's OpenAPI document.
 
 They are plain dicts, which commands and the API send as JSON, so a field that is declared here is a promise. The docstrings of
-the classes are part of that document. Fields that end in ``_s`` are seconds, and times are RFC 3339.
+the classes are part of that document. Fields that end in ``_s`` are seconds, and times are RFC 3339. A row that the status
+shows unchanged is declared beside its query, in ``stores/operations/``.
 """
 
 # Annotations are not postponed here: TypedDict would not see NotRequired in a string.
 from typing import NotRequired, TypedDict, final
 
 from bothends.stores.operations.audit_log import Pause
+from bothends.stores.operations.consumer_counts import HourCounts
+from bothends.stores.operations.outbox_counts import RelayStatus, SlotStatus
 
 
 class Finding(TypedDict):
@@ -37,31 +40,6 @@ class TopicStatus(TypedDict):
     dead: int
     oldest_age_s: float | None
     unavailable: NotRequired[bool]
-
-
-class RelayStatus(TypedDict):
-    """A live relay. It `wants` the `relay_source` of its settings, and reads another `source` for a `reason`."""
-
-    name: str
-    host: str
-    pid: int
-    state: str
-    detail: str
-    wants: str
-    source: str
-    reason: str
-    up_s: float
-    lanes: int
-
-
-class SlotStatus(TypedDict):
-    slot: str
-    carries: str
-    position: str | None
-    active: bool
-    wal_status: str
-    retained_bytes: int | None
-    temporary: bool
 
 
 class LostSlot(TypedDict):
@@ -143,13 +121,6 @@ class DeadLetterCounts(TypedDict):
 class IgnoredType(TypedDict):
     type: str
     age_s: float
-
-
-class HourCounts(TypedDict):
-    hour: int
-    handled: int
-    copies: int
-    redelivered: int
 
 
 class LostTopic(TypedDict):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict
 
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
 from bothends.stores.dialect import AdminSteps, SqlTexts
@@ -14,7 +14,7 @@ from bothends.stores.steps import Steps
 __all__ = [
     "BlockedKeys",
     "ConsumerState",
-    "Hour",
+    "HourCounts",
     "IdleConsumer",
     "Processed",
     "blocked_keys",
@@ -64,8 +64,8 @@ class BlockedKeys(NamedTuple):
     oldest_age_s: float
 
 
-class Hour(NamedTuple):
-    """A row of ``consumer_hours``."""
+class HourCounts(TypedDict):
+    """What a consumer has received in one hour."""
 
     hour: int
     handled: int
@@ -153,14 +153,17 @@ def due(admin: AdminSteps, consumer: int, within_s: float) -> Steps[tuple[int, i
     return keys, messages
 
 
-def hours(texts: SqlTexts, consumer: int) -> Steps[list[Hour]]:
+def hours(texts: SqlTexts, consumer: int) -> Steps[list[HourCounts]]:
     """Returns the counts of the last 25 hours with messages, the latest first."""
     found = yield texts.sql(
         "select hour, handled, copies, redelivered from {s}.consumer_hours where consumer = :consumer order by hour desc "
         "limit 25",
         consumer=consumer,
     )
-    return [Hour(*row) for row in found.rows]
+    return [
+        {"hour": hour, "handled": handled, "copies": copies, "redelivered": redelivered}
+        for hour, handled, copies, redelivered in found.rows
+    ]
 
 
 def recently_processed(texts: SqlTexts, consumer: int, rows_max: int, window_s: float) -> Steps[Processed]:

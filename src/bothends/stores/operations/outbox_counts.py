@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict
 
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import counted
@@ -10,8 +10,8 @@ from bothends.stores.steps import Steps
 
 __all__ = [
     "Held",
-    "LiveRelay",
-    "Slot",
+    "RelayStatus",
+    "SlotStatus",
     "Waiting",
     "backlog",
     "delayed",
@@ -45,7 +45,9 @@ class Held(NamedTuple):
     oldest: str | None
 
 
-class LiveRelay(NamedTuple):
+class RelayStatus(TypedDict):
+    """A live relay. It `wants` the `relay_source` of its settings, and reads another `source` for a `reason`."""
+
     name: str
     host: str
     pid: int
@@ -58,14 +60,14 @@ class LiveRelay(NamedTuple):
     lanes: int
 
 
-class Slot(NamedTuple):
-    """A replication slot of the outbox. What only the server knows is None if it no longer has the slot."""
+class SlotStatus(TypedDict):
+    """A replication slot of the outbox. Its `wal_status` is "missing" if the server no longer has it."""
 
-    name: str
-    carries_messages: bool
+    slot: str
+    carries: str
     position: str | None
-    active: bool | None
-    wal_status: str | None
+    active: bool
+    wal_status: str
     retained_bytes: int | None
     temporary: bool
 
@@ -108,18 +110,43 @@ def recent_times(admin: AdminSteps, rows_max: int) -> Steps[list[str | None]]:
     return [row[0] for row in (yield admin.recent_times(rows_max)).rows]
 
 
-def live_relays(admin: AdminSteps) -> Steps[list[LiveRelay]]:
+def live_relays(admin: AdminSteps) -> Steps[list[RelayStatus]]:
     found = yield admin.sql(
         """select r.name, r.host, r.pid, r.state, r.detail, r.wants, r.source, r.reason, {age:r.started_at},
                (select count(*) from {s}.relay_lanes l where l.relay = r.id)
            from {s}.relays r where r.lease_until > {now} order by r.id limit 100"""
     )
-    return [LiveRelay(*row) for row in found.rows]
+    return [
+        {
+            "name": name,
+            "host": host,
+            "pid": pid,
+            "state": state,
+            "detail": detail,
+            "wants": wants,
+            "source": source,
+            "reason": reason,
+            "up_s": round(up_s, 1),
+            "lanes": lanes,
+        }
+        for name, host, pid, state, detail, wants, source, reason, up_s, lanes in found.rows
+    ]
 
 
 def has_live_relay(admin: AdminSteps) -> Steps[bool]:
     return bool((yield admin.sql("select 1 from {s}.relays where lease_until > {now} limit 1")).rows)
 
 
-def slots(admin: AdminSteps) -> Steps[list[Slot]]:
-    return [Slot(*row) for row in (yield from admin.slots()).rows]
+def slots(admin: AdminSteps) -> Steps[list[SlotStatus]]:
+    return [
+        {
+            "slot": slot,
+            "carries": "messages" if messages else "rows",
+            "position": position,
+            "active": bool(active),
+            "wal_status": wal_status or "missing",
+            "retained_bytes": retained,
+            "temporary": temporary,
+        }
+        for slot, messages, position, active, wal_status, retained, temporary in (yield from admin.slots()).rows
+    ]
