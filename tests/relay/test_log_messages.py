@@ -7,13 +7,16 @@ import threading
 import uuid
 from typing import Any
 
+import psycopg
 import pytest
 
 from bothends.codecs.outbox_rows import OutboxRow
+from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
 from bothends.errors import Blame
 from bothends.message import Record
 from bothends.relay.events import BrokerPaused, Published, SourceChanged
+from bothends.relay.pipeline import Pipeline
 from bothends.stores.postgresql.wal.messages import EVENTS_MAX, pack, prefix
 from bothends.stores.steps import Sql
 from bothends.system.wakeup import WakeUp
@@ -240,6 +243,32 @@ def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: py
     say(rig, "t", b"k", b"3")
     rig.broker.down.clear()
     rig.until(lambda: arrived(rig, b"0", b"1", b"2", b"3"))
+
+
+def test_a_refusal_amid_the_recovery_before_messages_are_put_into_the_table_stalls_nothing(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The publisher is gone by then, so nobody would ever report on the batches in flight."""
+    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
+    monkeypatch.setattr("bothends.relay.pipeline._LAST_REPORTS_WAIT_S", 0.0)
+    abandon, refused = Pipeline.abandon, threading.Event()
+
+    def refuse_once(pipeline: Pipeline) -> None:
+        abandon(pipeline)
+        if not refused.is_set():
+            refused.set()
+            rig.broker.down.clear()
+            raise psycopg.errors.ReadOnlySqlTransaction("as the renewal that follows would in a failover")
+
+    rig.haste.setattr("bothends.relay.wal.source.AGAIN", Backoff(1.0, 1.0))
+    monkeypatch.setattr(Pipeline, "abandon", refuse_once)
+    reading(rig, wal_budget_mb=0)
+    rig.broker.down.set()
+    say(rig, "t", b"k", b"0")
+    rig.until(refused.is_set)
+    say(rig, "t", b"k", b"1")
+    rig.until(lambda: arrived(rig, b"0", b"1"))
+    rig.until(lambda: sum(one.records for one in rig.running[0].saw(Published)) >= 2)
 
 
 def test_what_lies_in_the_table_goes_too(rig: Rig) -> None:

@@ -102,10 +102,9 @@ class WalReader:
 
     def spill_page_to_table(self) -> None:
         """Moves one page of messages from the log into the outbox table, where polling finds them. Used while the broker
-        is away, so that the log does not grow. Messages whose key has held rows are held behind these."""
+        is away, so that the log does not grow. Messages whose key has held rows are held behind these. No batch may be
+        in flight."""
         pipeline = self._pipeline
-        if pipeline.window:
-            pipeline.recover()
         page = pipeline.log_pages_to_resend.popleft() if pipeline.log_pages_to_resend else self._read_page()
         if page is None:
             return

@@ -221,6 +221,8 @@ class WalSource(TableSource):
             self._fall_back_to_polling("another relay of this outbox was told to read elsewhere", announce=True)
         elif reader is not None:
             if spill:
+                if self._pipeline.window:
+                    self._pipeline.recover()
                 self._call_or_fall_back(reader.spill_page_to_table)
             if self._reader is reader:  # else spilling has failed, which has closed this reader
                 self._call_or_fall_back(lambda: reader.store_position_if_due(now))
@@ -229,7 +231,10 @@ class WalSource(TableSource):
                 self._failures = 0
 
     def _call_or_fall_back(self, action: Callable[[], T]) -> T | None:
-        """Returns what ``action`` returns. If the log cannot be read, handles that error and returns None."""
+        """Returns what ``action`` returns. If the log cannot be read, handles that error and returns None.
+
+        The relay then goes on with its batches in flight, so ``action`` must neither settle nor drop these.
+        """
         try:
             return action()
         except (ReplicationFailed, LogUnreadable) as error:
