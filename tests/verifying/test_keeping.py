@@ -2,6 +2,7 @@
 
 # ruff: noqa: F811
 
+import time
 from contextlib import closing
 from hashlib import sha256
 
@@ -10,11 +11,11 @@ import psycopg
 import pytest
 
 from bothends.codecs import manifests
-from bothends.relay.events import SourceChanged, StoreLost
+from bothends.relay.events import BrokerPaused, SourceChanged, StoreLost
 from bothends.relay.records import BODY
-from bothends.stores import open_store
-from bothends.stores.steps import Sql
-from tests.relay.conftest import pg, pg_store, rig_of  # noqa: F401
+from bothends.stores import kept_events, open_store
+from bothends.stores.steps import Sql, run
+from tests.relay.conftest import pg, pg_store, rig_of, sqlite  # noqa: F401
 
 FAILS_ONCE = [
     "create sequence inserts",
@@ -39,7 +40,7 @@ UNDO = [
 
 
 def kept_bodies(rig):
-    pages = rig.sql("select events from bothends.kept where count > 0 order by id")
+    pages = rig.sql(f"select events from {rig.table('kept')} where count > 0 order by id")
     return list(dict.fromkeys(row[BODY] for (events,) in pages for row in msgspec.msgpack.decode(events)))
 
 
@@ -85,6 +86,30 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
     )
     rig.until(rig.drained)
     assert kept_bodies(rig) == [b"%d" % n for n in range(35)]
+
+
+def wait_s(rig, seconds):
+    """In simulated time."""
+    end = time.monotonic() + seconds
+    rig.until(lambda: time.monotonic() >= end)
+
+
+def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):
+    """After a gap in the keeping, resent events from before it are dead letters."""
+    monkeypatch.setattr("bothends.verification.keeper.OFF_S", 12.0)
+    rig = sqlite
+    for topic in ("orders", manifests.topic_for("orders")):
+        rig.broker.create_topic(topic, 1)
+    new = rig.start(keeps={"test": 3600.0}, poll_idle_s=0.5)
+    rig.until(new.ready.is_set)
+    rig.broker.down.set()
+    rig.add("orders", b"k", b"0")
+    rig.until(lambda: new.saw(BrokerPaused))
+    wait_s(rig, 13.0)
+    old = rig.start(keeps={"test": None})
+    rig.until(old.ready.is_set)
+    keep = run(kept_events.keeps(rig.store.admin), rig.connection)["test"]
+    assert (keep.on, keep.whole_since) == (True, 0.0)
 
 
 @pytest.mark.needs("pgbouncer")

@@ -34,6 +34,9 @@ class RelayHooks:
     def on_lanes_gained(self) -> None:
         """Is called before the first row of new lanes is fetched."""
 
+    def on_broker_away(self, now: float) -> None:
+        """Is called in place of ``do_due_work`` while the relay waits for the broker."""
+
     def do_due_work(self, now: float) -> bool:
         """Does what is due at ``now``, in monotonic seconds. Returns whether it has added rows to the outbox."""
         return False

@@ -159,6 +159,7 @@ class RelayLease:
         self._report_published()
         if self._breaker.open:
             self._source.advance_phase(now, broker_away=True)
+            self._pipeline.hooks.on_broker_away(now)
             self._resume_if_broker_answers(now)
             self._wait_for_work(now, stopping)
             return

@@ -10,7 +10,7 @@ from bothends.relay.records import TYPE, Row, is_resent
 from bothends.stores import Store
 from bothends.verification.keeper import Keeper
 from bothends.verification.later_events import LaterEvents
-from bothends.verification.manifest_writer import ManifestWriter
+from bothends.verification.manifest_writer import EVERY_S, ManifestWriter
 
 __all__ = ["VerificationHooks"]
 
@@ -22,6 +22,7 @@ class VerificationHooks(RelayHooks):
         self._later_events = LaterEvents(store.admin)
         self._manifest_writer = ManifestWriter(store, pipeline, self._keeper, self._later_events)
         pipeline.run(self._keeper.declare(pipeline.settings.keeps, starts=True))
+        self._next_declaration_at = 0.0
 
     @property
     def stores_confirmed(self) -> bool:
@@ -47,5 +48,14 @@ class VerificationHooks(RelayHooks):
     def on_lanes_gained(self) -> None:
         self._later_events.forget()
 
+    def on_broker_away(self, now: float) -> None:
+        """Without a declaration, a relay without ``outbox_keep`` would take this one for ended, and turn keeping off."""
+        if now >= self._next_declaration_at:
+            self._next_declaration_at = now + EVERY_S
+            self._declare_keeps()
+
     def do_due_work(self, now: float) -> bool:
         return self._manifest_writer.write_due(now)
+
+    def _declare_keeps(self) -> None:
+        self._pipeline.run(self._keeper.declare(self._pipeline.settings.keeps))
