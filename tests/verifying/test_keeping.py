@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from bothends.codecs import manifests
-from bothends.relay.events import BrokerPaused, SourceChanged, StoreLost
+from bothends.relay.events import BrokerPaused, LanesChanged, SourceChanged, StoreLost
 from bothends.relay.records import BODY
 from bothends.stores import kept_events, open_store
 from bothends.stores.steps import Sql, run
@@ -88,10 +88,30 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
     assert kept_bodies(rig) == [b"%d" % n for n in range(35)]
 
 
+def lanes_of(relay):
+    return [0, *(one.lanes for one in relay.saw(LanesChanged))][-1]
+
+
 def wait_s(rig, seconds):
     """In simulated time."""
     end = time.monotonic() + seconds
     rig.until(lambda: time.monotonic() >= end)
+
+
+def test_a_relay_that_gains_lanes_keeps_what_their_former_relay_kept(sqlite):
+    """A resend of the first event would not know the second, and run after it."""
+    rig = sqlite
+    rig.broker.create_topic("orders", 1)
+    old = rig.start(keeps={"test": None}, renew_s=0.1)
+    rig.until(lambda: lanes_of(old) == 64)
+    new = rig.start(keeps={"test": 3600.0}, renew_s=0.1)
+    rig.until(lambda: lanes_of(new) == 32)
+    new.stop()
+    rig.until(lambda: lanes_of(old) == 64)
+    rig.add("orders", b"k", b"second")
+    rig.until(lambda: rig.bodies("orders"))
+    old.stop()
+    assert kept_bodies(rig) == [b"second"]
 
 
 def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):

@@ -46,6 +46,8 @@ class VerificationHooks(RelayHooks):
         self._keeper.flush()
 
     def on_lanes_gained(self) -> None:
+        """Their former relay may have begun to keep a source a moment ago. Later events of its keys must be kept too."""
+        self._declare_keeps()
         self._later_events.forget()
 
     def on_broker_away(self, now: float) -> None:
