@@ -179,6 +179,27 @@ def test_an_effect_outlives_its_message(shelf: Shelf) -> None:
     assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"m1", "m3", "m4"}
 
 
+def test_an_effect_stays_while_its_message_is_unsettled_without_an_inbox_row(shelf: Shelf) -> None:
+    """A message has none if its consumer has no inbox, or if its worker was killed. Its next run would make the call again."""
+    for id_ in ("parked", "killed", "settled"):
+        shelf.sql(
+            "insert into {s}.effects (consumer, source, message_id, name, state, key, changed_at) "
+            "values (:c, 'orders', :id, 'charge', 'completed', 'k', {ago:age})",
+            c=shelf.consumer(),
+            id=id_,
+            age=2 * DAY_S,
+        )
+    shelf.parked("parked")
+    shelf.sql("delete from {s}.inbox")
+    shelf.sql(
+        "insert into {s}.runs (consumer, worker, backend_pid, messages) values (:c, 'w1', 0, :messages)",
+        c=shelf.consumer(),
+        messages='[["orders", "killed"], ["billing", "settled"]]',
+    )
+    purge_history(shelf.connection, shelf.admin, DAY_S, purged=Purged())
+    assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"parked", "killed"}
+
+
 def test_old_audit_rows_go(shelf: Shelf) -> None:
     for age_s in (100 * DAY_S, 99 * DAY_S, 1.0):
         shelf.sql("insert into {s}.audit (by, verb, target, at) values ('anna', 'x', 'y', {ago:age})", age=age_s)

@@ -90,6 +90,7 @@ _LETTERS = _limited(
     and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""",
 )
 # The record of an outside call must outlive its message's inbox row: otherwise a later copy would make the call again.
+# An unsettled message may lack that row: a dead or parked one if its consumer has no inbox, and one whose worker was killed.
 # Not NOT EXISTS: PostgreSQL might read the whole inbox for each batch.
 _EFFECTS = _limited(
     "effects",
@@ -100,7 +101,10 @@ _EFFECTS = _limited(
     and coalesce(
         (select false from {s}.inbox i where i.consumer = e.consumer and i.id = e.message_id and i.source = e.source),
         (select false from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
-         and d.state in ('open', 'redriven') limit 1), true)
+         and d.state in ('open', 'redriven') limit 1),
+        (select false from {s}.parked p where p.consumer = e.consumer and p.id = e.message_id limit 1),
+        (select false from {s}.runs r where r.consumer = e.consumer and exists (
+            select 1 from {pairs:r.messages} m where m.source = e.source and m.id = e.message_id) limit 1), true)
     order by e.changed_at""",
 )
 _REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
@@ -215,7 +219,7 @@ def delete_dead_letters(admin: AdminSteps, limit: int, *, keep_s: float, service
 
 
 def delete_effects(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
-    """Deletes finished outside calls whose message has neither an inbox row nor an unclosed dead letter."""
+    """Deletes finished outside calls whose message has no inbox row, unclosed dead letter, parked row or start marker."""
     return _delete(admin, _EFFECTS, limit, keep_s=keep_s, service=service)
 
 
