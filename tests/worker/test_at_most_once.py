@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -14,6 +15,7 @@ import pytest
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.batch import Batch
+from bothends.worker.work import Stall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, return_when_abandoned, time_out, working
@@ -140,4 +142,53 @@ def test_a_handler_that_ends_just_as_it_is_abandoned_does_not_run_again(desk: De
             until(lambda: runs)
             time_out(worker)
             until(lambda: len(runs) > 1 or bool(desk.rows("id", "dead_letters")))
+    assert runs == ["1"]
+
+
+@POSTGRESQL  # on SQLite the other one waits for the handler
+@fast_time
+def test_a_run_whose_start_marker_another_worker_has_deleted_does_not_run_again(desk: Desk, broker: MemoryBroker) -> None:
+    """The other worker has started amid the run, so it takes the message for a crash suspect, and settles a copy of it."""
+    go_on, runs = threading.Event(), list[str]()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        runs.append(event.order)
+        assert event.order == "copy" or go_on.wait(HANG_S)
+        desk.note(ctx)
+
+    desk.declare(handler, at_most_once=True, inbox=False, timeout_s=HANG_S)
+    publish(broker, desk, [("1", "a")])
+    with working(desk, broker):
+        until(lambda: runs)
+        other = desk.new_config(desk.config.number, "worker-2")
+        other.suspects.load(desk.run(other.open_runs()))
+        with closing(desk.runner(other)) as runner:
+            assert desk.deliver(desk.record("1", "copy"), runner=runner) == ["processed"]
+        go_on.set()
+        until(lambda: len(runs) > 2 or bool(desk.rows("id", "dead_letters")))
+    assert runs == ["a", "copy"]
+    assert desk.rows("id", "runs") == []
+
+
+@POSTGRESQL
+@fast_time
+def test_a_run_that_is_undone_while_too_many_handlers_are_stuck_does_not_run_again(desk: Desk, broker: MemoryBroker) -> None:
+    go_on, runs = threading.Event(), list[str]()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        runs.append(ctx.message.id)
+        assert go_on.wait(HANG_S)
+        ctx.connection.execute("do $$ begin raise exception using errcode = '40P01', message = 'deadlock detected'; end $$")
+
+    desk.declare(handler, at_most_once=True, timeout_s=HANG_S)
+    publish(broker, desk, [("1", "a")])
+    with working(desk, broker) as worker:
+        until(lambda: runs)
+        with worker.in_flight_lock as in_flight:
+            in_flight.set_stuck(Stall(time.monotonic(), "too many handlers are stuck"))
+        go_on.set()
+        until(lambda: worker.in_flight_lock.wait_for(lambda one: not one.unsettled_work(), 0))
+        with worker.in_flight_lock as in_flight:
+            in_flight.set_stuck(None)
+        until(lambda: desk.rows("id", "dead_letters"))
     assert runs == ["1"]

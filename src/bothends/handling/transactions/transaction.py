@@ -443,6 +443,7 @@ class HandlerTransaction(ABC):
         that means for its messages."""
         head = part[0]
         self.open_call = None
+        self._fail_if_run_must_not_repeat(head)  # before the fence: a message that is given back begins anew
         if not (yield Control.FENCE):
             if head.failure is None or not head.begun:
                 raise NotBegun
@@ -450,10 +451,6 @@ class HandlerTransaction(ABC):
         suspect = self._suspect = self.config.suspects.get(head.name)
         if suspect is not None:
             self._count_crashes(head, suspect)
-        if self.config.consumer.at_most_once and head.begun and head.failure is None:
-            self._count_failed_attempt(
-                head, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice")
-            )
         self._reset_transaction_state(part)
         try:
             if self.config.consumer.commands:
@@ -486,6 +483,12 @@ class HandlerTransaction(ABC):
             yield Control.ROLLBACK
             self._handle_unattributed_failure(part, unattributed.error)
             self.discarded_runs.rolled_back("its transaction has failed at its end")
+        except Released as released:
+            if not (self.config.consumer.at_most_once and isinstance(released.__cause__, StartMarkerGone)):
+                raise
+            yield Control.ROLLBACK  # the message is not given back, since it would run again
+            self.discarded_runs.rolled_back(str(released))
+            yield from self._execute_bookkeeping(self._delete_start_marker())
         finally:
             if suspect is not None:
                 self.config.suspects.leave(head.name)
@@ -494,6 +497,13 @@ class HandlerTransaction(ABC):
             if head.outcome is not None:
                 yield from self._execute_bookkeeping(self._delete_start_marker())  # a duplicate's COMMIT leaves it
                 yield from self._execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
+
+    def _fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
+        """With ``at_most_once``, a run that has begun and was not committed counts as failed, whatever has undone it."""
+        if self.config.consumer.at_most_once and delivery.begun and delivery.failure is None:
+            self._count_failed_attempt(
+                delivery, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice")
+            )
 
     def _reset_transaction_state(self, part: Sequence[Delivery]) -> None:
         self._succeeded_count = 0
