@@ -54,14 +54,19 @@ def until_none_left(left: Callable[[], int], *, wait: Callable[[Callable[[], boo
 
 
 def freeze(pid: int) -> None:
-    """Sends SIGSTOP, and returns when the process has stopped or is gone. On a busy machine its threads run on until then."""
-    from bothends.system.processes import is_stopped  # this file is also imported beside earlier releases, which lack it
+    """Sends SIGSTOP, and returns when the process has stopped or is gone. On a busy machine its threads run on until then.
+
+    Fails at once if it has died and waits for its parent: it will never stop.
+    """
+    from bothends.system.processes import _started, is_stopped  # this file also runs beside releases that lack it
 
     def stands_still() -> bool:
+        has_died = _started(pid) == "0"
         try:
             os.kill(pid, 0)
         except ProcessLookupError:
             return True
+        assert not has_died, f"process {pid} has died, and cannot be frozen"
         return is_stopped(pid)
 
     os.kill(pid, signal.SIGSTOP)
