@@ -21,6 +21,7 @@ from typing import Any
 
 from greenlet import getcurrent, greenlet
 
+from bothends import relay
 from bothends.explorer.world.clock import EPOCH_S, Clock, installed, lend_to_sqlite
 from bothends.relay import lease
 from bothends.stores import Store
@@ -197,7 +198,7 @@ class Simulation:
             (suspect_isolation, "threading", Threading),
             (in_flight_lock, "threading", Threading),
             (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
-            (lease, "this_process", self._name),
+            (relay, "this_process", self._name),
             (member, "this_process", self._name),
             (lease, "lives", self.lives),
             (inbox, "lives", self.lives),

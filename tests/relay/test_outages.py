@@ -9,12 +9,16 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
+from bothends.errors import StoreUnavailable
 from bothends.relay.events import LanesChanged, Published, Registered, Rejected, SourceChanged, StoreLost
-from bothends.stores import open_store
+from bothends.relay.hooks import RelayHooks
+from bothends.relay.pipeline import Pipeline
+from bothends.stores import Store, open_store
 from bothends.system.wakeup import WakeUp, database_of, notify, postgresql_of
 from tests.ports import reserved_port
 from tests.relay.conftest import Rig
 from tests.waiting import HANG_S
+from tests.wired import relay_hooks
 
 
 def end_relays(rig: Rig, name: str = "bothends relay") -> int:
@@ -40,6 +44,21 @@ def test_a_connection_that_is_cut_costs_duplicates_at_most(pg: Rig) -> None:
     pg.until(lambda: relay.saw(StoreLost))
     pg.until(lambda: len(relay.saw(Registered)) == 5)
     assert not relay.saw(Rejected)
+
+
+def test_a_failure_right_after_registering_leaves_no_registration(sqlite: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would count for a share of the lanes, which nobody would publish until its lease has run out."""
+    failures = [StoreUnavailable("the connection was lost")]
+
+    def fail_once(store: Store, pipeline: Pipeline) -> RelayHooks:
+        if failures:
+            raise failures.pop()
+        return relay_hooks(store, pipeline)
+
+    monkeypatch.setattr("tests.relay.conftest.relay_hooks", fail_once)
+    relay = sqlite.start()
+    sqlite.until(lambda: relay.saw(LanesChanged))
+    assert (len(relay.saw(StoreLost)), relay.saw(LanesChanged)[0].lanes) == (1, 64)
 
 
 def test_the_lanes_of_its_former_self_are_free_at_once(pg: Rig) -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import random
+import socket
 import threading
 import time
 from functools import partial
@@ -26,6 +28,7 @@ from bothends.stores.refusals import Refusals
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Executor, run
 from bothends.stores.troubles import OUTBOX, clear_stops, note_stop
+from bothends.system.processes import this_process
 from bothends.system.wakeup import WakeUp, database_of
 from bothends.telemetry import logs, outages
 
@@ -138,23 +141,25 @@ class Relay:
             self._rewind_cursors_if_restored(steps, connection)
             self._check_broker_identity(steps, connection)
             run(clear_stops(self._store.admin, OUTBOX), connection)
+            executor = steps.executor(connection)
+            latest_restores = self._load_restores(steps.executor(connection))
+            me = self._register(steps, executor, source="standby" if reads_log else "poll")
             lease = RelayLease(
                 self._store,
                 steps,
-                steps.executor(connection),
+                executor,
                 self._broker,
                 self._settings,
                 self._name,
                 wake_up,
                 self._observe,
-                self._previous_id,
+                me,
                 replicate,
                 self._receipts,
                 self._refusals,
-                self._load_restores(steps.executor(connection)),
+                latest_restores,
                 self._make_hooks,
             )
-            self._previous_id = lease.me
             self._has_registered = True
             outages.back(self._store.url, self._name)
             lease.serve(stop, ready, stop_timeout_s, self._count_iteration)
@@ -165,6 +170,21 @@ class Relay:
             raise
         finally:
             connection.close()
+
+    def _register(self, steps: RelaySteps, executor: Executor, *, source: str) -> int:
+        """Ends the previous registration, and makes one. Notes its id at once, so that the next ends it whatever fails."""
+        registering = steps.leases.register(
+            name=self._name,
+            pid=os.getpid(),
+            host=socket.gethostname()[:255],
+            lease_s=self._settings.lease_s,
+            former=self._previous_id,
+            process=this_process(),
+            wants=self._settings.source,
+            source=source,
+        )
+        self._previous_id = run(registering, executor)
+        return self._previous_id
 
     def _check_tables(self, connection: Connection) -> None:
         schema.need(self._store, connection=connection)

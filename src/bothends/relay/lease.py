@@ -5,9 +5,7 @@ When the lease is lost, ``Relay`` registers again and makes a new ``RelayLease``
 
 from __future__ import annotations
 
-import os
 import random
-import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -35,8 +33,8 @@ from bothends.stores.contract import RelaySteps
 from bothends.stores.receipts import GivesReceipts
 from bothends.stores.refusals import Refusals
 from bothends.stores.restores import Restore
-from bothends.stores.steps import Executor, run
-from bothends.system.processes import lives, this_process
+from bothends.stores.steps import Executor
+from bothends.system.processes import lives
 from bothends.system.wakeup import WakeUp
 from bothends.telemetry import logs, outages
 
@@ -57,8 +55,7 @@ _SILENCE_TOPICS_MAX = 20
 
 
 class RelayLease:
-    """Publishes under one registration. ``former`` is the id of the previous one, which ends now. ``replicate`` connects to the
-    database's log; it is None for polling."""
+    """Publishes under the registration ``me``. ``replicate`` connects to the database's log; it is None for polling."""
 
     def __init__(
         self,
@@ -70,7 +67,7 @@ class RelayLease:
         name: str,
         wake_up: WakeUp,
         observe: Observe,
-        former: int | None,
+        me: int,
         replicate: Callable[[], Replication] | None,
         receipts: BrokerReceipts,
         refusals: Refusals,
@@ -88,7 +85,7 @@ class RelayLease:
         self._linger = Linger(settings.batch_max)
         self._may_linger = isinstance(broker, GivesReceipts)
         """Whether the broker is a database server. The clients of others batch by themselves, or a page costs them little."""
-        self.me = self._register(former, source="poll" if replicate is None else "standby")
+        self.me = me
         renew = self._renew_lease_if_due
         self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, renew, receipts)
         self._receipts = receipts
@@ -116,20 +113,6 @@ class RelayLease:
         self._leaving_lanes = 0
         self._leaving_batches: list[RowBatch] = []
         observe(Registered(self.me))
-
-    def _register(self, former: int | None, *, source: str) -> int:
-        """Registers this relay in the database, and returns its id."""
-        steps = self._steps.leases.register(
-            name=self._name,
-            pid=os.getpid(),
-            host=socket.gethostname()[:255],
-            lease_s=self._settings.lease_s,
-            former=former,
-            process=this_process(),
-            wants=self._settings.source,
-            source=source,
-        )
-        return run(steps, self._executor)
 
     # The loop
 
