@@ -1,5 +1,6 @@
 """Purge: only what is old enough, in small batches, with several at work; downtime does not eat the window."""
 
+import json
 import threading
 from types import SimpleNamespace
 
@@ -198,6 +199,29 @@ def test_an_effect_stays_while_its_message_is_unsettled_without_an_inbox_row(she
     )
     purge_history(shelf.connection, shelf.admin, DAY_S, purged=Purged())
     assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"parked", "killed"}
+
+
+def test_start_markers_are_not_searched_for_each_effect(shelf: Shelf) -> None:
+    """With the markers of 32 full batches, 200 effects took seconds, for which SQLite's writers waited."""
+    for n in range(200):
+        shelf.sql(
+            "insert into {s}.effects (consumer, source, message_id, name, state, key, changed_at) "
+            "values (:c, 'orders', :id, 'charge', 'completed', 'k', {ago:age})",
+            c=shelf.consumer(),
+            id=f"old{n}",
+            age=2 * DAY_S,
+        )
+    shelf.sql(
+        "insert into {s}.runs (consumer, worker, backend_pid, messages) values (:c, 'w1', 0, :messages)",
+        c=shelf.consumer(),
+        messages=json.dumps([["orders", f"new{n}"] for n in range(1000)]),
+    )
+    thousands_of_steps: list[None] = []
+    if shelf.store.dialect.name == "sqlite":
+        shelf.connection.driver.set_progress_handler(lambda: thousands_of_steps.append(None), 1000)
+    purge_history(shelf.connection, shelf.admin, DAY_S, purged=Purged())
+    assert not shelf.sql("select 1 from {s}.effects")
+    assert len(thousands_of_steps) < 200
 
 
 def test_old_audit_rows_go(shelf: Shelf) -> None:

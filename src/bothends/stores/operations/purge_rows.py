@@ -1,11 +1,12 @@
 """Has the statements of the purge. Which rows have outlived their retention is decided in ``repairs/purge.py``.
 
-Each ``delete_`` function is one statement, which deletes up to ``limit`` rows and returns their number. ``keep_s`` is the age
+Each ``delete_`` function deletes up to ``limit`` rows in one statement, and returns their number. ``keep_s`` is the age
 in seconds from which rows go. A ``service`` or ``source`` of None means any.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
@@ -103,8 +104,8 @@ _EFFECTS = _limited(
         (select false from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
          and d.state in ('open', 'redriven') limit 1),
         (select false from {s}.parked p where p.consumer = e.consumer and p.id = e.message_id limit 1),
-        (select false from {s}.runs r where r.consumer = e.consumer and exists (
-            select 1 from {pairs:r.messages} m where m.source = e.source and m.id = e.message_id) limit 1), true)
+        case when e.message_id {text:started} then (select false from {s}.runs r where r.consumer = e.consumer and exists (
+            select 1 from {pairs:r.messages} m where m.source = e.source and m.id = e.message_id) limit 1) end, true)
     order by e.changed_at""",
 )
 _REQUESTS = _limited("requests", "id, source", _OF_SOURCE + " and deadline < {ago:keep_s} order by deadline")
@@ -220,7 +221,9 @@ def delete_dead_letters(admin: AdminSteps, limit: int, *, keep_s: float, service
 
 def delete_effects(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
     """Deletes finished outside calls whose message has no inbox row, unclosed dead letter, parked row or start marker."""
-    return _delete(admin, _EFFECTS, limit, keep_s=keep_s, service=service)
+    markers = yield admin.sql("select messages from {s}.runs")  # once: the statement would parse them all for each call
+    started = {id for (messages,) in markers.rows for _, id in json.loads(messages)}
+    return (yield from _delete(admin, _EFFECTS, limit, keep_s=keep_s, service=service, started=admin.values(sorted(started))))
 
 
 def delete_probes(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
