@@ -21,6 +21,9 @@ def leave(how: str, ctx: Any) -> None:
         sys.exit(7)
     if how == "raise":
         raise ValueError("of the child")
+    if how == "close stderr and raise":
+        sys.stderr.close()
+        raise ValueError("unheard")
 
 
 def main(url: str, how: str, kind: str) -> None:

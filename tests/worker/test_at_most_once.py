@@ -7,7 +7,7 @@ import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 import pytest
@@ -15,9 +15,11 @@ import pytest
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.commands import Released
+from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.worker.work import Stall
 from tests.waiting import HANG_S, until
-from tests.worker.conftest import TOPIC, Desk, Placed
+from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, return_when_abandoned, time_out, working
 
 POSTGRESQL = pytest.mark.parametrize(
@@ -78,6 +80,33 @@ def test_a_database_that_went_away_under_the_run_is_no_reason_to_run_again(desk:
     runner.close()
     assert [d.outcome.value for d in batch.deliveries if d.outcome] == ["processed", "dead", "processed"]
     assert runs == {"1": 1, "2": 1, "3": 1}
+
+
+def test_a_parked_message_whose_commit_got_no_answer_is_no_dead_letter(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A redrive would repeat its effect. The message behind it keeps the key leased."""
+    desk.declare(lambda event, ctx: fail(ctx))
+    assert desk.deliver(desk.record("1", "a"), desk.record("2", "a")) == ["parked", "parked"]
+    runs = counting(desk, fail)
+    commit, unanswered = KeyRetry._check_and_commit, [StoreUnavailable("the answer was lost")]
+
+    def commit_unanswered_once(self: KeyRetry, *args: Any, **options: Any) -> Any:
+        marker_id = self.marker_id
+        yield from commit(self, *args, **options)
+        if unanswered:
+            self.marker_id = marker_id  # it is cleared only after an answer
+            raise unanswered.pop()
+
+    monkeypatch.setattr(KeyRetry, "_check_and_commit", commit_unanswered_once)
+    desk.forward(400.0)
+    [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=LEASE_S, most=1))
+    retry = KeyRetry(desk.config, lease)
+    with closing(desk.runner()) as runner:
+        with pytest.raises(StoreUnavailable):
+            runner.drive(retry.commands())
+        with suppress(Released):  # then the key is read anew
+            runner.drive(retry.commands())
+    desk.retry_keys()
+    assert (runs, desk.effects(), desk.rows("id", "dead_letters")) == ({"1": 1, "2": 1}, ["1", "2"], [])
 
 
 @pytest.fixture

@@ -16,6 +16,7 @@ from tests.waiting import HANG_S
 CASES = [
     ("sys.exit", 7, "sync"),
     ("raise", 1, "sync"),
+    ("close stderr and raise", 1, "sync"),
     ("return", 0, "sync"),
     ("use the connection", 1, "sync"),
     ("sys.exit", 7, "async"),

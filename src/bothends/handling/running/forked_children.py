@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
 import traceback
@@ -20,9 +19,10 @@ def end_if_forked(process: int) -> None:
     code = 0 if error is None else 1
     if isinstance(error, SystemExit):
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
-    elif error is not None:
-        traceback.print_exception(error)
-    with contextlib.suppress(Exception):  # a closed stream must not stop the child from ending
+    try:
+        if error is not None and not isinstance(error, SystemExit):
+            traceback.print_exception(error)
         sys.stdout.flush()
         sys.stderr.flush()
-    os._exit(code & 0xFF)
+    finally:  # a closed stream must not stop the child from ending
+        os._exit(code & 0xFF)

@@ -486,6 +486,8 @@ class HandlerTransaction(ABC):
         except Released as released:
             if not (self.config.consumer.at_most_once and isinstance(released.__cause__, StartMarkerGone)):
                 raise
+            if head.stored is not None and head.failure is not None:
+                raise  # an earlier COMMIT without an answer may have landed: its key must be read anew
             yield Control.ROLLBACK  # the message is not given back, since it would run again
             self.discarded_runs.rolled_back(str(released))
             yield from self._execute_bookkeeping(self._delete_start_marker())
@@ -502,7 +504,8 @@ class HandlerTransaction(ABC):
         """With ``at_most_once``, a run that has begun and was not committed counts as failed, whatever has undone it."""
         if self.config.consumer.at_most_once and delivery.begun and delivery.failure is None:
             self._count_failed_attempt(
-                delivery, StoreUnavailable("the database ended the run; with at_most_once nothing is run twice")
+                delivery,
+                StoreUnavailable("the run was undone, or its COMMIT got no answer; with at_most_once nothing is run twice"),
             )
 
     def _reset_transaction_state(self, part: Sequence[Delivery]) -> None:
