@@ -2,7 +2,6 @@
 
 # ruff: noqa: F811
 
-import time
 from contextlib import closing
 from hashlib import sha256
 
@@ -93,9 +92,9 @@ def lanes_of(relay):
 
 
 def wait_s(rig, seconds):
-    """In simulated time."""
-    end = time.monotonic() + seconds
-    rig.until(lambda: time.monotonic() >= end)
+    """By the database's clock, which is simulated."""
+    end = run(kept_events.now_s(rig.store.admin), rig.connection) + seconds
+    rig.until(lambda: run(kept_events.now_s(rig.store.admin), rig.connection) >= end)
 
 
 def test_a_relay_that_gains_lanes_keeps_what_their_former_relay_kept(sqlite):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -214,7 +213,7 @@ def test_a_run_that_is_undone_while_too_many_handlers_are_stuck_does_not_run_aga
     with working(desk, broker) as worker:
         until(lambda: runs)
         with worker.in_flight_lock as in_flight:
-            in_flight.set_stuck(Stall(time.monotonic(), "too many handlers are stuck"))
+            in_flight.set_stuck(Stall(0.0, "too many handlers are stuck"))
         go_on.set()
         until(lambda: worker.in_flight_lock.wait_for(lambda one: not one.unsettled_work(), 0))
         with worker.in_flight_lock as in_flight:
