@@ -18,8 +18,8 @@ _SAME_PAGE_S = 2
 
 
 class Excuse(Enum):
-    NO_HANDLER = "It ignores event types that it has no handler for."
-    BEFORE_ITS_START = 'A new consumer starts at the topic\'s oldest event, unless you set `start="latest"`.'
+    NO_HANDLER = "It ignores types without a handler."
+    BEFORE_ITS_START = 'A new consumer starts at the topic\'s oldest event, unless you set `start="latest"` or a time.'
     BEFORE_ITS_QUEUE = "A queue gets only the events that are published after it was made"
     BEFORE_ITS_RECORD = "| a release that adds the handler | at its position, so the backlog is included | at that time |"
     AT_THE_LOGS_EDGE = "if the log has removed records, behind the newest of the partitions' first ones"
