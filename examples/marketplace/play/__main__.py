@@ -64,6 +64,8 @@ def play(options: argparse.Namespace, folder: Path) -> dict[str, Any]:
             found = until(look, expected.__eq__)
             rows.append({"case": what, "expected": expected, "found": found, "ok": found == expected})
             say(f"{what:<47} {found}" + ("" if found == expected else f"\n    NOT OK: {expected} was expected"))
+            if found != expected:  # each case builds on those before it
+                break
             if options.kill:
                 market.processes.end_one_soon()  # while the next case begins
     say(f"{len(rows)} cases; processes killed: {market.processes.kills}")

@@ -169,7 +169,10 @@ class Link:
         this process ends when its parent does."""
         self._socket.settimeout(None if wait else _TASK_S)
         while b"\n" not in self._received and len(self._received) < _TASK_MAX:
-            part = self._socket.recv(65536)
+            try:
+                part = self._socket.recv(65536)
+            except TimeoutError:  # the parent still imports the application, and will start another process
+                break
             if not part:
                 break
             self._received += part
