@@ -22,6 +22,7 @@ _NAME = {"consumer": "{full}", "source": "'shop'", "id": "'e' || g"}
 DELAYED = _EVENT | {"seq": "-g", "lane": "g % 64", "deliver_at": "{in:month_s}"}
 ROWS = {
     "delayed": [DELAYED],
+    "timers": [_EVENT | {"name": "'timer' || g", "due_at": "{in:month_s}"}],
     "held": [
         _EVENT | {"seq": "-3000000 + g", "lane": "g % 64", "state": "'dead'"},
         _EVENT | {"seq": "-2000000 + g", "lane": "g % 64", "state": "'behind'"},
