@@ -44,6 +44,7 @@ from bothends.stores.common.parked_messages import ParkingSteps
 from bothends.stores.common.running import RunningSteps
 from bothends.stores.common.sequences import SequenceSteps
 from bothends.stores.common.sessions import SessionSteps
+from bothends.stores.common.timers import TimerSteps
 from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.groups import GroupRows
@@ -73,6 +74,7 @@ __all__ = [
     "RunningSteps",
     "SessionSteps",
     "Store",
+    "TimerSteps",
 ]
 
 
@@ -168,6 +170,7 @@ class Store(ABC):
     dialect: ClassVar[Dialect]
     outbox: OutboxSteps
     inbox: InboxSteps
+    timers: TimerSteps
 
     def __init__(self, url: str, schema: str, admin: AdminSteps) -> None:
         self.url = url

@@ -269,14 +269,15 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
 
 def grants(schema: str, role: str, what: Literal["add", "run"]) -> str:
     """Returns the GRANT statements for ``role`` on PostgreSQL, to be run by the tables' owner. With ``add`` the role can add
-    events, which is enough for an application without bothends consumers. With ``run`` it can also be a relay, a worker or the
-    command line."""
+    events and set timers, which is enough for an application without bothends consumers. With ``run`` it can also be a relay,
+    a worker or the command line."""
     name = quoted_schema(schema)
     to = '"' + role.replace('"', '""') + '"'
     if what == "add":
         return (
             f"grant usage on schema {name} to {to};\n"
             f"grant insert, select on {name}.outbox, {name}.given_ids to {to};\n"
+            f"grant select, insert, update, delete on {name}.timers to {to};\n"
             f"grant usage, select on sequence {name}.outbox_seq to {to};\n"
             f"grant execute on function {name}.outbox_add to {to};\n"
         )

@@ -279,17 +279,19 @@ async def test_a_start_that_is_refused_leaves_the_log_to_the_first_release(site,
 @only_postgresql
 def test_roles_keep_their_rights_and_gain_no_others(store):
     app, relay = (f"role {uuid.uuid4().hex}" for _ in range(2))
+    lines = schema.grants("bothends", app, "add").replace(', "bothends".given_ids', "").splitlines()
+    adding = "\n".join(line for line in lines if ".timers " not in line)
     with psycopg.connect(store.url, autocommit=True) as connection:
         connection.execute(f'''create role "{app}"; create role "{relay}";
             alter default privileges revoke execute on functions from public;
             revoke execute on all functions in schema bothends from public;
             {schema.grants("bothends", relay, "run")}
-            {schema.grants("bothends", app, "add").replace(', "bothends".given_ids', "")}''')
+            {adding}''')
         try:
             schema.apply(store)
             tables = "select relname from pg_class where relnamespace = 'bothends'::regnamespace and relkind in ('r', 'p')"
             allowed = connection.execute(f"{tables} and has_table_privilege(%s, oid, 'select, insert') order by 1", [app])
-            assert allowed.fetchall() == [("given_ids",), ("outbox",)]
+            assert allowed.fetchall() == [("given_ids",), ("outbox",), ("timers",)]
             for right in ("select", "insert", "update", "delete"):
                 assert connection.execute(f"{tables} and not has_table_privilege(%s, oid, %s)", [relay, right]).fetchall() == []
             assert (

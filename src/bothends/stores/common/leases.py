@@ -7,6 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.relay_rules import Cursor
+from bothends.core.timers import EVER_S
+from bothends.stores.common.timers import PROBE, due_in_s
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Sql, Steps
@@ -14,6 +16,7 @@ from bothends.stores.steps import Sql, Steps
 __all__ = ["OTHERS_MAX", "LeaseSteps", "Survey", "broker_stamp"]
 
 OTHERS_MAX = 256
+_OTHERS = f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}"
 
 
 def broker_stamp(url: str, cluster_id: str) -> str:
@@ -30,6 +33,8 @@ class Survey(NamedTuple):
     """What ``LeaseSteps.expire`` would return, if it has no registration to end."""
     has_aside: bool = True
     """False if no row of any lane blocks its key, has an operator's request, or is delayed and due within a lease."""
+    timer_in_s: float | None = None
+    """What ``TimerSteps.probe`` would return for the timers that are due within a lease."""
 
 
 class LeaseSteps(ABC):
@@ -88,9 +93,7 @@ class LeaseSteps(ABC):
 
     def others(self, me: int) -> Steps[list[tuple[int, str]]]:
         """Returns up to 256 other registrations: number, and name of the process."""
-        found = yield self._texts.sql(
-            f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}", me=me
-        )
+        found = yield self._texts.sql(_OTHERS, me=me)
         return [(id, process) for id, process in found.rows]
 
     def renew(
@@ -124,10 +127,19 @@ class LeaseSteps(ABC):
         )
         return done.count == 1
 
-    def renew_and_survey(self, me: int, **renewal: Any) -> Steps[Survey | None]:
+    def renew_and_survey(self, me: int, timers_back_s: float = EVER_S, /, **renewal: Any) -> Steps[Survey | None]:
         """Does what ``renew`` does, and returns None if the registration has ended. A store may do it with one statement, which
         is then nearly all that an idle relay sends."""
-        return Survey((yield from self.others(me))) if (yield from self.renew(me, **renewal)) else None
+        if not (yield from self.renew(me, **renewal)):
+            return None
+        found = yield self._texts.sql(
+            f"select {PROBE}, o.id, o.process from (select 1) one left join ({_OTHERS}) o on true order by o.id",
+            me=me,
+            back_s=float(timers_back_s),
+            ahead_s=float(renewal["lease_s"]),
+        )
+        others = [(id, process) for _, id, process in found.rows if id is not None]
+        return Survey(others, timer_in_s=due_in_s(found.rows[0][0]))
 
     @abstractmethod
     def expire(self) -> Steps[tuple[int, int]]:

@@ -23,6 +23,7 @@ from bothends.stores.postgresql.outbox import PostgresqlOutbox
 from bothends.stores.postgresql.risks import risks
 from bothends.stores.postgresql.running import PostgresqlRunning
 from bothends.stores.postgresql.sessions import PostgresqlSessions
+from bothends.stores.postgresql.timers import PostgresqlTimers
 from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ class PostgresqlStore(Store):
         super().__init__(url, schema, admin)
         self.outbox = PostgresqlOutbox(schema)
         self.inbox = PostgresqlInbox(admin)
+        self.timers = PostgresqlTimers(admin)
         self.hosts = PostgresqlHosts(self)
         self.sessions = PostgresqlSessions(admin)
         self.running = PostgresqlRunning(admin)

@@ -10,9 +10,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from bothends.core.relay_rules import Cursor, lanes_of
+from bothends.core.timers import EVER_S
 from bothends.stores import meta, restores
 from bothends.stores.common.held import HeldSteps
 from bothends.stores.common.leases import OTHERS_MAX, LeaseSteps, Survey
+from bothends.stores.common.timers import PROBE, due_in_s
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
@@ -42,7 +44,7 @@ _SURVEY = f"""
            (select seq from {{s}}.held where not passed order by lane, topic limit 1) is not null
            or (select seq from {{s}}.held where owner_request is not null order by seq limit 1) is not null
            or coalesce((select deliver_at from {{s}}.delayed order by deliver_at limit 1) < {{in:lease_s}}, false),
-           o.id, o.process
+           {PROBE}, o.id, o.process
     from (select) one left join (
         select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}) o on true
     order by o.id"""
@@ -72,11 +74,14 @@ class PostgresqlLeases(LeaseSteps):
             )
         return (yield from super().register(former=None, **registration))
 
-    def renew_and_survey(self, me: int, **renewal: Any) -> Steps[Survey | None]:
-        rows = (yield Sql(self._survey, {"me": me, **renewal, "lease_s": float(renewal["lease_s"])})).rows
-        renewed, has_ended, live, free, has_aside, *_ = rows[0]
+    def renew_and_survey(self, me: int, timers_back_s: float = EVER_S, /, **renewal: Any) -> Steps[Survey | None]:
+        lease_s = float(renewal["lease_s"])
+        times = {"lease_s": lease_s, "back_s": float(timers_back_s), "ahead_s": lease_s}
+        rows = (yield Sql(self._survey, {"me": me, **renewal, **times})).rows
+        renewed, has_ended, live, free, has_aside, timer_age_s, *_ = rows[0]
         others = [(id, process) for *_, id, process in rows if id is not None]
-        return Survey(others, None if has_ended else (int(live), int(free)), has_aside) if renewed else None
+        shares = None if has_ended else (int(live), int(free))
+        return Survey(others, shares, has_aside, due_in_s(timer_age_s)) if renewed else None
 
     def expire(self) -> Steps[tuple[int, int]]:
         yield self._admin.change(

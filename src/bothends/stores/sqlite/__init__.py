@@ -17,6 +17,7 @@ from bothends.stores.sqlite.outbox import SqliteOutbox
 from bothends.stores.sqlite.relay import SqliteRelay
 from bothends.stores.sqlite.running import SqliteRunning
 from bothends.stores.sqlite.sessions import SqliteSessions
+from bothends.stores.sqlite.timers import SqliteTimers
 
 __all__ = ["SqliteStore"]
 
@@ -31,6 +32,7 @@ class SqliteStore(Store):
         super().__init__(url, schema, admin)
         self.outbox = SqliteOutbox()
         self.inbox = SqliteInbox(admin)
+        self.timers = SqliteTimers(admin)
         self.hosts = SqliteHosts(self)
         self.sessions = SqliteSessions()
         self.running = SqliteRunning(admin)

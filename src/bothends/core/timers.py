@@ -1,0 +1,95 @@
+"""Decides when a named timer is due, and when a process looks for due timers (ADR 73)."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from datetime import datetime
+from typing import NamedTuple
+
+__all__ = ["BATCH_MAX", "EVER_S", "FiringSchedule", "Moment", "TimerSet", "TimerTimes", "due_and_latest"]
+
+BATCH_MAX = 500
+"""Most timers that fire in one transaction."""
+EVER_S = 100 * 365 * 86_400.0
+"""Seconds that a probe looks back to find every due timer."""
+SWEEP_S = 10.0
+"""Seconds between two probes that look back for ever."""
+_MARGIN_S = 2.0
+"""Seconds that other probes look back before the last one, for a timer whose transaction commits after its due time."""
+_GATHER_S = 0.02
+"""Least seconds between two batches that are not full, so that a stream of timers does not cost a commit for each."""
+_LOCKED_S = 0.1
+"""Seconds after which due timers are tried again if none of them could be locked."""
+
+
+@dataclass(frozen=True, slots=True)
+class TimerSet:
+    """What ``Timers.set`` has done."""
+
+    id: str
+    """The id of the event that fires, unless the timer is set again or cancelled."""
+    due_at: datetime
+    """When it is due, in UTC and by the database's clock."""
+    moved: bool
+    """True if a timer of this name was waiting, and has been moved. False if a new one has begun."""
+
+
+class Moment(NamedTuple):
+    """A time, given either in seconds from the database's present, or in Unix seconds. Neither: no time."""
+
+    after_s: float | None = None
+    at_s: float | None = None
+
+    def unix_s(self, now_s: float) -> float:
+        """Returns the time, but none before ``now_s``; infinity for no time."""
+        if self.at_s is not None:
+            return max(now_s, self.at_s)
+        return math.inf if self.after_s is None else now_s + max(0.0, self.after_s)
+
+
+class TimerTimes(NamedTuple):
+    """The times of one call of ``set``."""
+
+    wanted: Moment
+    latest: Moment
+
+
+def due_and_latest(times: TimerTimes, now_s: float, latest_s: float = math.inf) -> tuple[float, float]:
+    """Returns a timer's due time and its limit after a ``set``, as the stores compute them. ``latest_s`` is the limit that
+    earlier calls have given it."""
+    latest_s = min(latest_s, times.latest.unix_s(now_s))
+    return min(times.wanted.unix_s(now_s), latest_s), latest_s
+
+
+class FiringSchedule:
+    """Says when one process fires timers next, and how far its statements look back. ``now`` is in monotonic seconds.
+
+    A *probe* reads the first due time from the index. Each timer that has fired, or was moved or cancelled, leaves a dead entry
+    there until a vacuum. So a probe begins shortly before the first timer that the last one has found, and only a *sweep*
+    begins at the start of the index."""
+
+    def __init__(self) -> None:
+        self.fire_at = math.inf
+        self._since = -math.inf
+        self._sweep_at = -math.inf
+        self._rest_until = -math.inf
+
+    def back_s(self, now: float) -> float:
+        """Returns the seconds that a statement must look back."""
+        return EVER_S if now >= self._sweep_at else min(EVER_S, now - self._since)
+
+    def record_probe(self, now: float, back_s: float, due_in_s: float | None) -> None:
+        """Takes the answer of a probe that has looked back ``back_s``: the seconds until the first timer, if one is near."""
+        if back_s >= EVER_S:
+            self._sweep_at = now + SWEEP_S
+        self._since = now + min(0.0, due_in_s or 0.0) - _MARGIN_S
+        self.fire_at = math.inf if due_in_s is None else max(now + due_in_s, self._rest_until)
+
+    def record_batch(self, now: float, fired: int) -> None:
+        self.rest(now, 0.0 if fired >= BATCH_MAX else _GATHER_S if fired else _LOCKED_S)
+
+    def rest(self, now: float, seconds: float) -> None:
+        """Fires nothing for so long."""
+        self._rest_until = now + seconds
+        self.fire_at = max(self.fire_at, self._rest_until)

@@ -1,0 +1,136 @@
+"""Sets, cancels and fires named timers (ADR 73)."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from datetime import UTC, datetime
+from typing import ClassVar, NamedTuple
+
+from bothends.codecs.outbox_rows import OutboxRow
+from bothends.core.timers import BATCH_MAX, EVER_S, TimerSet, TimerTimes
+from bothends.stores.common.held import FIELDS
+from bothends.stores.common.outbox import columns
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.steps import Steps
+
+__all__ = ["BYTES_MAX", "DUE", "FIRED", "NAMED", "PROBE", "TimerName", "TimerSteps", "due_in_s"]
+
+BYTES_MAX = 8 * 1024 * 1024
+"""Bytes of bodies and headers in one batch; its last timer may go beyond."""
+DUE = "due_at > {ago:back_s} and due_at <= {now}"
+NAMED = "source = :source and name = :name"
+PROBE = "(select {age:due_at} from {s}.timers where due_at > {ago:back_s} and due_at < {in:ahead_s} order by due_at limit 1)"
+"""The age of the first timer between two times. The range spares the dead index entries on both sides of it."""
+FIRED = FIELDS.replace(" time,", " {at:due_at},")
+"""The values for the outbox's ``FIELDS``. The event's time is when its timer was due, so its age says how late it is."""
+
+_REPLACED = ", ".join(f"{name} = excluded.{name}" for name in (*FIELDS.split(", "), "strict") if name != "source")
+_MOVE = (
+    "due_at = case when t.latest_at < excluded.due_at then t.latest_at else excluded.due_at end, "
+    "latest_at = case when t.latest_at < excluded.latest_at then t.latest_at "
+    f"else coalesce(excluded.latest_at, t.latest_at) end, moves = t.moves + 1, error = null, {_REPLACED}"
+)
+
+
+class TimerName(NamedTuple):
+    source: str
+    name: str
+
+
+def due_in_s(age_s: float | None) -> float | None:
+    """Turns the value of ``PROBE`` into the seconds until that timer is due."""
+    return None if age_s is None else -float(age_s)
+
+
+class TimerSteps(ABC):
+    """A timer waits as long as its row exists. Whoever deletes the row decides its fate: ``cancel``, or ``fire``, which adds
+    its event in the same transaction. So no timer can have both."""
+
+    _from_unix: ClassVar[str]
+    """The SQL for the time that the parameter ``{}`` has in Unix seconds."""
+    _due_unix: ClassVar[str]
+    """The SQL for ``due_at`` in Unix seconds."""
+
+    def __init__(self, texts: SqlTexts) -> None:
+        self._texts = texts
+        wanted = self._moment("wanted")
+        latest = self._moment("latest")
+        self._insert = (
+            f"insert into {{s}}.timers as t (name, due_at, latest_at, strict, {FIELDS}) "
+            f"values (:name, case when {latest} < {wanted} then {latest} else {wanted} end, {latest}, :strict, "
+            f"{', '.join(f':{name}' for name in FIELDS.split(', '))})"
+        )
+
+    def _moment(self, name: str) -> str:
+        """Returns the SQL for ``Moment.unix_s``, as a time. It is null for no time."""
+        at = self._from_unix.replace("{}", f"{name}_at_s")
+        return f"coalesce({{in:{name}_after_s}}, case when {at} < {{now}} then {{now}} else {at} end)"
+
+    def set(self, name: str, row: OutboxRow, times: TimerTimes) -> Steps[TimerSet]:
+        """Inside. Begins the timer of the row's source, or moves it and replaces its event, with the times of
+        ``core.timers.due_and_latest``. Waits for an open transaction that has changed this timer."""
+        values = columns(row)
+        done = yield from self._texts.upsert(
+            self._insert,
+            unique="source, name",
+            update=_MOVE,
+            returning=f"{self._due_unix}, moves",
+            name=name,
+            strict=row.strict,
+            wanted_after_s=times.wanted.after_s,
+            wanted_at_s=times.wanted.at_s,
+            latest_after_s=times.latest.after_s,
+            latest_at_s=times.latest.at_s,
+            **{field: values[field] for field in FIELDS.split(", ")},
+        )
+        due_s, moves = done.rows[0]
+        return TimerSet(row.id, datetime.fromtimestamp(due_s, UTC), moved=moves > 0)
+
+    def cancel(self, source: str, name: str) -> Steps[bool]:
+        """Inside or alone. Returns whether the timer was waiting. Waits for an open transaction that has changed it."""
+        done = yield from self._texts.change_returning(
+            f"delete from {{s}}.timers where {NAMED}", returning="moves", source=source, name=name
+        )
+        return bool(done.rows)
+
+    def make_due(self, source: str, name: str) -> Steps[bool]:
+        """Inside or alone. Lets the timer fire as soon as possible. Returns whether it was waiting."""
+        done = yield from self._texts.change_returning(
+            f"update {{s}}.timers set due_at = {{now}} where {NAMED}", returning="moves", source=source, name=name
+        )
+        return bool(done.rows)
+
+    def probe(self, back_s: float, ahead_s: float) -> Steps[float | None]:
+        """Returns the seconds until the first timer in this range of time is due, below zero if it is due already. Only reads.
+        A relay learns the same from ``LeaseSteps.renew_and_survey``."""
+        found = yield self._texts.sql(f"select {PROBE}", back_s=float(back_s), ahead_s=float(ahead_s))
+        return due_in_s(found.rows[0][0])
+
+    @abstractmethod
+    def fire_inside(self, back_s: float = EVER_S, only: TimerName | None = None) -> Steps[int]:
+        """Inside. Deletes the first timers that have become due within ``back_s``, up to BATCH_MAX and BYTES_MAX, and adds
+        their events to the outbox in the order of their due times. Returns how many. ``only`` leaves out all others.
+
+        It leaves out, and never waits for, a timer that another transaction has changed, and a ``strict`` one whose key
+        another has locked. Any number of processes may call it at once."""
+
+    @abstractmethod
+    def fire(self, back_s: float = EVER_S, only: TimerName | None = None) -> Steps[int]:
+        """Alone. Does the same. The commit must reach the disk: a timer that came back could be cancelled after it fired."""
+
+    def first_due(self, back_s: float, most: int = BATCH_MAX) -> Steps[list[TimerName]]:
+        found = yield self._texts.sql(
+            f"select source, name from {{s}}.timers where {DUE} order by due_at limit (select {int(most)})",
+            back_s=float(back_s),
+        )
+        return [TimerName(*row) for row in found.rows]
+
+    def postpone(self, timer: TimerName, error: str, delay_s: float) -> Steps[None]:
+        """Alone. Records why a due timer could not fire, and makes it due again in ``delay_s``. Never waits for its row."""
+        yield self._texts.change(
+            f"update {{s}}.timers set due_at = {{in:delay_s}}, error = :error where {NAMED} "
+            f"and exists (select 1 from {{s}}.timers where {NAMED} and due_at <= {{now}} {{skip}})",
+            **timer._asdict(),
+            error=error,
+            delay_s=float(delay_s),
+        )

@@ -1,0 +1,56 @@
+"""Fires timers on PostgreSQL, with one statement, so that no process can freeze while it has their locks."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from bothends.core.timers import BATCH_MAX, EVER_S
+from bothends.stores.common.held import FIELDS
+from bothends.stores.common.timers import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
+from bothends.stores.steps import Steps
+
+__all__ = ["PostgresqlTimers"]
+
+_SCAN_MAX = 10 * BATCH_MAX
+"""Most due timers among which a batch is chosen, while the keys of ``strict`` ones are locked."""
+
+
+class PostgresqlTimers(TimerSteps):
+    _from_unix = "to_timestamp(cast(:{} as float8))"
+    _due_unix = "extract(epoch from due_at)::float8"
+
+    def fire_inside(self, back_s: float = EVER_S, only: TimerName | None = None) -> Steps[int]:
+        named = {} if only is None else only._asdict()
+        done = yield self._texts.sql(_fire_text(self._texts.quoted, bool(named)), back_s=float(back_s), **named)
+        return int(done.rows[0][0])
+
+    fire = fire_inside
+
+
+@lru_cache(maxsize=16)
+def _fire_text(quoted: str, is_named: bool) -> str:
+    # One process fires at a time, or the batches of two would overtake each other.
+    my_turn = f"(select pg_try_advisory_xact_lock(hashtextextended('{quoted}.timers', 0)))"
+    # The lock of ``outbox_add``. To wait for it would deadlock with a caller that adds an event and then cancels the timer.
+    key_is_free = (
+        f"pg_try_advisory_xact_lock(hashtextextended('{quoted}.outbox key ' || topic || ' ' || encode(key, 'hex'), 0))"
+    )
+    # A limit that the planner cannot read makes it follow the index, whatever the statistics say. A row that has changed since
+    # the statement began has a ctid that the DELETE does not see, and is left to the next batch.
+    return f"""
+        with due as materialized (
+            select place, due_at, size from (
+                select ctid as place, due_at, strict, topic, key,
+                    coalesce(octet_length(body), 0) + coalesce(octet_length(headers), 0) as size
+                from {{s}}.timers where {DUE} and {NAMED if is_named else my_turn}
+                order by due_at limit (select {_SCAN_MAX}) for update skip locked) unlocked
+            where case when strict then {key_is_free} else true end limit {BATCH_MAX}),
+        gone as (
+            delete from {{s}}.timers where ctid = any (array(
+                select place from (
+                    select place, sum(size) over (order by due_at rows unbounded preceding) - size as before from due) summed
+                where before < {BYTES_MAX}))
+            returning *),
+        added as (
+            insert into {{s}}.outbox ({FIELDS}) select {FIRED} from gone order by due_at, time on conflict do nothing)
+        select count(*) from gone"""
