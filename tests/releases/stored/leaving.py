@@ -69,6 +69,12 @@ def has_stored_its_positions():
     return found["receipts"] == 0 and not any(lag for name, lag in found.items() if name != "mails")
 
 
+def has_stored_its_cursor():
+    """A relay that reads the log stores it a while after publishing. If it stops before that, the next one sends copies."""
+    [outbox] = json.loads(command("status", "--json"))["outboxes"]
+    return outbox["waiting"] == 0
+
+
 def with_a_low_limit():
     """Makes the broker refuse the oversized events for a while. The embedded log has no setting for that."""
     if (url := os.environ["BOTHENDS_BROKER_URL"]).startswith("kafka"):
@@ -97,6 +103,7 @@ def handle_and_fail():
     wait_for("select count(*) from {s}parked", 12 if shop.FIRST_RELEASE else 14)
     wait_for("select state from {s}effects", *["completed"] * 6, "not_sent", "not_sent", "unknown")
     wait_for("select count(*) from handled where consumer in ('ledger', 'archive', 'receipts', 'mails')", 4 + 11 + 2 + 2)
+    until(has_stored_its_cursor)
     until(has_stored_its_positions, said=lags)
     until(lambda: not story.unread("shop.receipts", shop.PREFIX + "receipts"))
     until(lambda: not story.unread("shop.mails", shop.PREFIX + "mails"))

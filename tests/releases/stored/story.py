@@ -105,18 +105,6 @@ def _publish(records, url):
     assert not report.failures
 
 
-def count_copies(consumer, topic):
-    """Returns how many records of ``topic`` repeat an earlier one: a release's relay may publish again after its restart."""
-    with closing(open_broker(os.environ["BOTHENDS_BROKER_URL"])) as broker:
-        bodies = [
-            record.value
-            for lag in broker.lag(os.environ["BOTHENDS_GROUP_PREFIX"] + consumer, [topic])
-            if lag.high > lag.low
-            for record in broker.read(topic, partition=lag.partition, offset=lag.low, max_records=100)
-        ]
-    return len(bodies) - len(set(bodies))
-
-
 def unread(consumer, topic):
     """Returns the records of ``topic`` that the consumer has not read."""
     with closing(open_broker(os.environ["BOTHENDS_BROKER_URL"])) as broker:

@@ -61,9 +61,7 @@ class TakeOver:
     def _read(self):
         consumers = self.consumers()
         unread = {name: consumers[name]["lag"] for name in ("ledger", "archive", "payments", "partner", "receipts")}
-        copies = story.count_copies("shop.receipts", self.shop.PREFIX + "receipts")
-        assert unread.pop("receipts") <= copies, "the position behind the receipts has survived"
-        assert unread == {"ledger": 2, "archive": 2, "payments": 2, "partner": 2}
+        assert unread == {"ledger": 2, "archive": 2, "payments": 2, "partner": 2, "receipts": 0}
         assert [name for name, one in consumers.items() if one["paused"]] == ["archive"]
         if self.site.release.first_line:
             assert any(b"parked-3" in one.value for one in story.unread("shop.mails", self.shop.PREFIX + "mails.retry"))
