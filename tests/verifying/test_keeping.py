@@ -10,10 +10,14 @@ import psycopg
 import pytest
 
 from bothends.codecs import manifests
+from bothends.errors import StoreUnavailable
+from bothends.relay import Relay
 from bothends.relay.events import BrokerPaused, LanesChanged, SourceChanged, StoreLost
+from bothends.relay.lease import RelayLease
 from bothends.relay.records import BODY
 from bothends.stores import kept_events, open_store
 from bothends.stores.steps import Sql, run
+from bothends.verification.keeper import Keeper
 from tests.relay.conftest import pg, pg_store, rig_of, sqlite  # noqa: F401
 
 FAILS_ONCE = [
@@ -97,6 +101,11 @@ def wait_s(rig, seconds):
     rig.until(lambda: run(kept_events.now_s(rig.store.admin), rig.connection) >= end)
 
 
+def is_kept_without_a_gap(rig):
+    keep = run(kept_events.keeps(rig.store.admin), rig.connection)["test"]
+    return keep.on and keep.whole_since == 0.0
+
+
 def test_a_relay_that_gains_lanes_keeps_what_their_former_relay_kept(sqlite):
     """A resend of the first event would not know the second, and run after it."""
     rig = sqlite
@@ -124,11 +133,72 @@ def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):
     rig.broker.down.set()
     rig.add("orders", b"k", b"0")
     rig.until(lambda: new.saw(BrokerPaused))
-    wait_s(rig, 13.0)
-    old = rig.start(keeps={"test": None})
+    old = rig.start(keeps={"test": None}, poll_idle_s=0.5)
     rig.until(old.ready.is_set)
-    keep = run(kept_events.keeps(rig.store.admin), rig.connection)["test"]
-    assert (keep.on, keep.whole_since) == (True, 0.0)
+    wait_s(rig, 31.0)
+    assert is_kept_without_a_gap(rig)
+
+
+@pytest.fixture
+def cut_off(monkeypatch):
+    """The names of the relays for which the database is away."""
+    names = set()
+
+    def refusing(method):
+        def refuse(self, *arguments, **options):
+            if self._name in names:
+                raise StoreUnavailable("away")
+            return method(self, *arguments, **options)
+
+        return refuse
+
+    monkeypatch.setattr(Relay, "_check_tables", refusing(Relay._check_tables))
+    monkeypatch.setattr(RelayLease, "_do_iteration", refusing(RelayLease._do_iteration))
+    return names
+
+
+def test_an_outage_of_the_database_does_not_end_the_keeping(sqlite, cut_off, monkeypatch):
+    """The relay without the option is back first."""
+    monkeypatch.setattr("bothends.verification.keeper.OFF_S", 12.0)
+    rig = sqlite
+    for name, seconds in (("new", 3600.0), ("old", None)):
+        rig.until(rig.start(name=name, keeps={"test": seconds}, poll_idle_s=0.5).ready.is_set)
+    cut_off |= {"new", "old"}
+    wait_s(rig, 14.0)
+    cut_off.remove("old")
+    wait_s(rig, 2.5)
+    cut_off.remove("new")
+    wait_s(rig, 3.0)
+    assert is_kept_without_a_gap(rig)
+
+
+@pytest.mark.parametrize(
+    ("looks_s", "declared_s", "is_on"),
+    [
+        pytest.param(range(0, 65, 5), None, True, id="for a minute"),
+        pytest.param(range(0, 70, 5), None, False, id="for longer"),
+        pytest.param(range(0, 70, 5), 30, True, id="declared meanwhile"),
+        pytest.param([0, 5, 3600, 3605], None, True, id="the database stood still"),
+        pytest.param(range(0, 600, 100), None, False, id="a slow relay"),
+        pytest.param([3600, *range(0, 70, 5)], None, False, id="the clock was set back"),
+    ],
+)
+def test_keeping_ends_when_a_relay_has_itself_seen_no_declaration_for_a_minute(sqlite, monkeypatch, looks_s, declared_s, is_on):
+    def declare(keeper, seconds, at_s):
+        def now_s(_):
+            yield from ()
+            return 1e9 + at_s
+
+        monkeypatch.setattr(kept_events, "now_s", now_s)
+        run(keeper.declare({"test": seconds}), sqlite.connection)
+
+    new, old = (Keeper(me, sqlite.store.admin, sqlite.store.relay.held, begin=None) for me in (1, 2))
+    declare(new, 3600.0, 0)
+    for at_s in looks_s:
+        if at_s == declared_s:
+            declare(new, 3600.0, at_s)
+        declare(old, None, at_s)
+    assert is_kept_without_a_gap(sqlite) == is_on
 
 
 @pytest.mark.needs("pgbouncer")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -23,9 +24,17 @@ _PAGE_BYTES = 4 * 1024 * 1024
 """Most bytes of a page with several events, and about those of one statement."""
 _PAGES_MAX = 100
 OFF_S = 60.0
-"""Seconds after the last relay with ``outbox_keep`` until one without it turns keeping off."""
+"""Seconds for which a relay without ``outbox_keep`` must see no declaration of one with it, before it turns keeping off."""
 _pack = msgspec.msgpack.Encoder().encode
 _json = msgspec.json.Encoder().encode
+
+
+class _Silence(NamedTuple):
+    """For how many ``seconds`` one registration has seen the same declaration, as of its look at ``seen_at``."""
+
+    declared_at: float
+    seen_at: float
+    seconds: float
 
 
 class Keeper:
@@ -42,6 +51,7 @@ class Keeper:
         self.keeps: Mapping[str, Keep] = {}
         self.kept_sources: frozenset[str] = frozenset()
         """The sources whose events are kept now."""
+        self._silences: dict[str, _Silence] = {}
         self._rows: dict[tuple[str, str], list[Row]] = {}
         self._count = self._size = 0
 
@@ -52,11 +62,27 @@ class Keeper:
         if any(seconds is not None or source in keeps for source, seconds in own.items()):
             now_s = yield from kept_events.now_s(self._admin)
             for source, seconds in own.items():
-                if (changed := _revise_keep(keeps.get(source), seconds, now_s, starts=starts)) is not None:
+                stored = keeps.get(source)
+                silent_s = self._measure_silence(source, stored, now_s)
+                if (changed := _revise_keep(stored, seconds, now_s, silent_s, starts=starts)) is not None:
                     yield from kept_events.set_keep(self._admin, source, changed)
                     keeps[source] = changed
         self.keeps = keeps
         self.kept_sources = frozenset(source for source, one in keeps.items() if one.on)
+
+    def _measure_silence(self, source: str, stored: Keep | None, now_s: float) -> float:
+        """Returns the seconds for which this registration has seen no new declaration.
+
+        No relay can declare while the database is away. So the declaration's age proves nothing, and a long gap between
+        two looks counts only as a short one."""
+        if stored is None:
+            return 0.0
+        last = self._silences.get(source)
+        seconds = 0.0
+        if last is not None and last.declared_at == stored.declared_at:
+            seconds = last.seconds + min(abs(now_s - last.seen_at), OFF_S / 4)
+        self._silences[source] = _Silence(stored.declared_at, now_s, seconds)
+        return seconds
 
     def add(self, confirmed: Sequence[Row]) -> None:
         """Takes rows in the order of their publication. Those without a type are copies, of dead letters or of kept events."""
@@ -116,18 +142,17 @@ class Keeper:
                 raise
 
 
-def _revise_keep(stored: Keep | None, seconds: float | None, now_s: float, *, starts: bool) -> Keep | None:
+def _revise_keep(stored: Keep | None, seconds: float | None, now_s: float, silent_s: float, *, starts: bool) -> Keep | None:
     """Returns what must be stored instead of ``stored``, or None."""
     if stored is None:
         return None if seconds is None else Keep(seconds, True, 0.0, now_s)
     if stored.seconds == math.inf:  # the row stays damaged, and so in sight, until an operator mends it
         return None
-    age_s = abs(now_s - stored.declared_at)
     if seconds is None:
-        return stored._replace(on=False, declared_at=now_s) if stored.on and age_s > OFF_S else None
+        return stored._replace(on=False, declared_at=now_s) if stored.on and silent_s > OFF_S else None
     if not stored.on:
         return Keep(seconds, True, now_s, now_s)
-    if starts or age_s > OFF_S / 4:
+    if starts or abs(now_s - stored.declared_at) > OFF_S / 4:
         return stored._replace(seconds=seconds if starts else stored.seconds, declared_at=now_s)
     return None
 

@@ -4,6 +4,7 @@ import time
 from dataclasses import replace
 from datetime import UTC, datetime
 
+from bothends.verification.keeper import OFF_S
 from tests.histories import excuses, repairs
 from tests.histories.application import Consumer
 from tests.histories.steps.step import require, step
@@ -108,6 +109,8 @@ def switch_outbox_keep(world):
     world.stop(workers=False)
     world.declare(replace(world.release, keeps=not world.release.keeps))
     world.start(workers=False)
+    if not world.release.keeps:
+        world.settle(1.25 * OFF_S)  # until the relay has turned keeping off
 
 
 @step(in_triples=True)
