@@ -28,6 +28,23 @@ begin
     end loop;
 end $$;
 
+-- A key in the state 'waiting' stands in a named line, ordered by turn. Its messages have the reason 'waiting'.
+alter table {s}.blocked_keys add column line text, add column turn bigint;
+create index blocked_keys_lines on {s}.blocked_keys (consumer, line, turn) where state = 'waiting' and line is not null;
+create index blocked_keys_failing on {s}.blocked_keys (consumer) where state <> 'waiting';
+create index parked_waiting on {s}.parked (consumer) where reason = 'waiting';
+create index parked_failing on {s}.parked (consumer) where reason <> 'waiting';
+
+-- One row for each limit and value that was used lately. Times are Unix seconds.
+create table {s}.limit_counters (
+    name text primary key,                   -- the limit's name, and a hash of the value
+    slot_at double precision not null,       -- the latest slot that was given out
+    expires double precision not null
+) with (fillfactor = 50);
+-- The counters of which this run has a slot of running=, as a JSON array.
+alter table {s}.runs add column slots text;
+create index runs_with_slots on {s}.runs (id) where slots is not null;
+
 -- Workers and relays use the new tables, so each role gets on them what it has on runs or on relays.
 do $$
 declare
@@ -38,6 +55,6 @@ begin
         from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
         where oid in ('{s}.runs'::regclass, '{s}.relays'::regclass)
     loop
-        execute 'grant ' || given.what || ' on {s}.timers to ' || given.who;
+        execute 'grant ' || given.what || ' on {s}.timers, {s}.limit_counters to ' || given.who;
     end loop;
 end $$;

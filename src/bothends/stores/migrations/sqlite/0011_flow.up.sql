@@ -14,3 +14,19 @@ create table bothends_timers (
 create index bothends_timers_due on bothends_timers (due_at);
 create index bothends_timers_key on bothends_timers (key, due_at) where key is not null;
 create index bothends_timers_failed on bothends_timers (source) where error is not null;
+
+alter table bothends_blocked_keys add column line text;
+alter table bothends_blocked_keys add column turn integer;
+create index bothends_blocked_keys_lines on bothends_blocked_keys (consumer, line, turn)
+    where state = 'waiting' and line is not null;
+create index bothends_blocked_keys_failing on bothends_blocked_keys (consumer) where state <> 'waiting';
+create index bothends_parked_waiting on bothends_parked (consumer) where reason = 'waiting';
+create index bothends_parked_failing on bothends_parked (consumer) where reason <> 'waiting';
+
+create table bothends_limit_counters (
+    name text primary key,
+    slot_at real not null,
+    expires real not null
+) strict, without rowid;
+alter table bothends_runs add column slots text;
+create index bothends_runs_with_slots on bothends_runs (id) where slots is not null;
