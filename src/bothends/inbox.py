@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from bothends.config.resolving import Configured
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
-__all__ = ["RESULT_MAX", "Inbox", "InboxState"]
+__all__ = ["RESULT_MAX", "Inbox", "InboxState", "MustAwait"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -109,7 +109,8 @@ class Inbox:
     ) -> Coroutine[Any, Any, bool]:
         """Records a message as ``add`` does, with its parameters, for asynchronous handles. In an ``if`` without ``await``
         it raises TypeError."""
-        return _MustAwait(self._join_async(tx, _adding(self._key(consumer, source, id), body, result, keep, wait)))
+        adding = _adding(self._key(consumer, source, id), body, result, keep, wait)
+        return MustAwait(self._join_async(tx, adding), "inbox.add_async")
 
     def set_result(self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", result: object) -> None:
         """Stores the ``result`` of the message that ``add`` has recorded in this transaction, with its parameters.
@@ -256,15 +257,16 @@ class Inbox:
         return joining if expect is None else expect("inbox.add_async", joining)
 
 
-class _MustAwait(Coroutine[Any, Any, bool]):
+class MustAwait(Coroutine[Any, Any, bool]):
     """A coroutine without a truth value. A plain one is true, so that a forgotten ``await`` would let every copy through."""
 
-    def __init__(self, coroutine: Coroutine[Any, Any, bool]) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, bool], call: str) -> None:
         self._coroutine = coroutine
+        self._call = call
 
     def __bool__(self) -> NoReturn:
         self.close()
-        raise TypeError("inbox.add_async was not awaited: write `if await inbox.add_async(...)`")
+        raise TypeError(f"{self._call} was not awaited: write `if await {self._call}(...)`")
 
     def __await__(self) -> Generator[Any, None, bool]:
         return self._coroutine.__await__()

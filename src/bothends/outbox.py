@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from bothends.contexts import AsyncContext, Context
     from bothends.foreign import ForeignJson
 
-__all__ = ["AddOptions", "AsyncTransaction", "Outbox", "SyncTransaction"]
+__all__ = ["AddOptions", "AsyncTransaction", "Outbox", "SyncTransaction", "join_when_awaited", "watch_session"]
 
 T = TypeVar("T")
 
@@ -210,9 +210,7 @@ class Outbox:
         )
         self._check_and_trace(made)
         if handle.name in _SESSIONS:
-            from bothends.integrations import sessions
-
-            sessions.watch(handed_over() if handle.name == "registry" else handed_over, self.schema, made.type)
+            watch_session(tx, handle, self.schema, made.type)
         if handle.name != "psycopg" or (statement := self._plain(made)) is None:
             join(tx, self._adding([made]))
         else:
@@ -280,10 +278,7 @@ class Outbox:
         made = self._rows(events)
         if not made:
             return []
-        if handle.name in _SESSIONS:
-            from bothends.integrations import sessions
-
-            sessions.watch(handed_over() if handle.name == "registry" else handed_over, self.schema, made[0].type)
+        watch_session(tx, handle, self.schema, made[0].type)
         join(tx, self._adding(made))
         return [one.id for one in made]
 
@@ -395,27 +390,46 @@ class Outbox:
         return self._groups[dialect]
 
     def _write(self, tx: Any, handle: Handle, made: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
-        # A handler's session or connection has this hook: with it the worker checks that the handler awaits the call.
-        expect = getattr(tx, "bothends_expects", None)
-        started: Callable[[], object] | None = None
-        if handle.name in _SESSIONS:
-            from bothends.integrations import sessions
-
-            session = (tx() if handle.name == "registry" else tx).sync_session
-            sessions.watch(session, self.schema, made[0].type)
-            started = sessions.expect(session, made[0].type)
-        elif handle.name == "sqlalchemy" and expect is None and tx.sync_connection is not None:
-            from bothends.integrations import connections
-
-            started = connections.expect(tx.sync_connection, made[0].type)
-
-        async def write() -> T:
-            if started is not None:
-                started()
-            await join_async(tx, self._adding(made))
+        def steps(dialect: Dialect) -> Steps[T]:
+            yield from self._group(dialect).add(made)
             return ids
 
-        return write() if expect is None else expect("outbox.add_async", write())
+        return join_when_awaited(tx, handle, steps, schema=self.schema, type=made[0].type, call="outbox.add_async")
+
+
+def watch_session(tx: Any, handle: Handle, schema: str, type: str) -> None:
+    """If ``tx`` is a synchronous session, lets its commit wake the relays, and logs ``type`` if it ends without one."""
+    if handle.name in _SESSIONS:
+        from bothends.integrations import sessions
+
+        sessions.watch(tx() if handle.name == "registry" else tx, schema, type)
+
+
+def join_when_awaited(
+    tx: Any, handle: Handle, work: Callable[[Dialect], Steps[T]], *, schema: str, type: str, call: str
+) -> Coroutine[Any, Any, T]:
+    """Returns the coroutine that does ``work`` on an asynchronous handle. If it is not awaited, a commit of SQLAlchemy fails
+    and names ``type``, and a handler's run fails and names ``call``."""
+    # A handler's session or connection has this hook: with it the worker checks that the handler awaits the call.
+    expect = getattr(tx, "bothends_expects", None)
+    started: Callable[[], object] | None = None
+    if handle.name in _SESSIONS:
+        from bothends.integrations import sessions
+
+        session = (tx() if handle.name == "registry" else tx).sync_session
+        sessions.watch(session, schema, type)
+        started = sessions.expect(session, type)
+    elif handle.name == "sqlalchemy" and expect is None and tx.sync_connection is not None:
+        from bothends.integrations import connections
+
+        started = connections.expect(tx.sync_connection, type)
+
+    async def write() -> T:
+        if started is not None:
+            started()
+        return await join_async(tx, work)
+
+    return write() if expect is None else expect(call, write())
 
 
 async def _already(ids: T) -> T:

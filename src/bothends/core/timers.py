@@ -19,6 +19,8 @@ _MARGIN_S = 2.0
 """Seconds that other probes look back before the last one, for a timer whose transaction commits after its due time."""
 _GATHER_S = 0.02
 """Least seconds between two batches that are not full, so that a stream of timers does not cost a commit for each."""
+_TICK_S = 0.001
+"""SQLite's clock has only milliseconds, so a timer that is just due could be missed."""
 _LOCKED_S = 0.1
 """Seconds after which due timers are tried again if none of them could be locked."""
 
@@ -84,7 +86,10 @@ class FiringSchedule:
         if back_s >= EVER_S:
             self._sweep_at = now + SWEEP_S
         self._since = now + min(0.0, due_in_s or 0.0) - _MARGIN_S
-        self.fire_at = math.inf if due_in_s is None else max(now + due_in_s, self._rest_until)
+        if due_in_s is None:
+            self.fire_at = math.inf
+        else:
+            self.fire_at = max(now + due_in_s + _TICK_S, self._rest_until)
 
     def record_batch(self, now: float, fired: int) -> None:
         self.rest(now, 0.0 if fired >= BATCH_MAX else _GATHER_S if fired else _LOCKED_S)

@@ -49,6 +49,8 @@ class DjangoStage(Stage):
         super()._open(resources)
 
     def publish(self) -> bool:
+        while self._run(self._store.timers.fire_inside()):
+            pass
         self._take_events()
         self._copy_failures()
         return super().publish()

@@ -30,9 +30,15 @@ def expect(connection: Connection, name: str) -> Callable[[], object]:
 
 
 def not_awaited(names: Iterable[str]) -> EventNotAwaited:
-    """Returns the error for events of these types."""
+    """Returns the error for events of these types, or for ``timers.set`` and ``timers.cancel``."""
+    names = set(names)
+    if calls := sorted(f"{name}_async" for name in names & {"timers.set", "timers.cancel"}):
+        return EventNotAwaited(
+            f"{' and '.join(calls)} was called and not awaited; nothing was committed. "
+            f"Write `await {calls[0]}(...)` before the commit"
+        )
     return EventNotAwaited(
-        f"add_async was called and not awaited for: {', '.join(sorted(set(names)))}; nothing was committed. "
+        f"add_async was called and not awaited for: {', '.join(sorted(names))}; nothing was committed. "
         "Write `await outbox.add_async(...)` before the commit"
     )
 

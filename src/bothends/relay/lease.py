@@ -26,6 +26,7 @@ from bothends.relay.records import LANE, TOPIC
 from bothends.relay.retries import BROKER_TIMEOUT_S, Retries
 from bothends.relay.settings import RelaySettings
 from bothends.relay.table_source import TableSource
+from bothends.relay.timer_firing import TimerFiring
 from bothends.stores import Store
 from bothends.stores.common.leases import Survey
 from bothends.stores.connection import is_pooled
@@ -93,6 +94,7 @@ class RelayLease:
         self._run = self._pipeline.run
         self._pipeline.restores = restores
         self._retries = Retries(self._pipeline, observe)
+        self._timers = TimerFiring(store.timers, settings.lease_s)
         self._frozen_workers = FrozenWorkerWatch(store.sessions, store.admin, self._run, settings.lease_s)
         self._pipeline.hooks = make_hooks(store, self._pipeline)
         self._source = TableSource(self._pipeline)
@@ -140,6 +142,8 @@ class RelayLease:
         if self._pipeline.failure is not None:
             self._recover_from_publish_failure()
         self._report_published()
+        if now >= self._timers.schedule.fire_at and not stopping and self._timers.fire_batch(self._run):
+            self._source.request_fetch()
         if self._breaker.open:
             self._source.advance_phase(now, broker_away=True)
             self._pipeline.hooks.on_broker_away(now)
@@ -177,8 +181,8 @@ class RelayLease:
         return more
 
     def _wait_for_work(self, now: float, stopping: bool) -> None:
-        """Waits until the broker reports, an event is due, a notification comes, or the lease has to be renewed."""
-        until = self._next_renewal_at
+        """Waits until the broker reports, an event or timer is due, a notification comes, or the lease must be renewed."""
+        until = duty_at = self._next_renewal_at if stopping else min(self._next_renewal_at, self._timers.schedule.fire_at)
         if self._breaker.open:
             until = min(until, self._breaker.probe_at)
         elif not stopping:
@@ -192,7 +196,7 @@ class RelayLease:
             if self._wake_up.wait(linger_s):
                 self._source.request_fetch()
             return
-        if not stopping and not self._breaker.open and self._source.wait_for_events(self._wake_up, self._next_renewal_at):
+        if not stopping and not self._breaker.open and self._source.wait_for_events(self._wake_up, duty_at):
             return
         if self._pipeline.window or self._retries.rows_in_flight:
             if self._pipeline.pending_count() and not self._pipeline.failure:
@@ -280,9 +284,11 @@ class RelayLease:
                 else ""
             )
         )
+        timers_back_s = self._timers.schedule.back_s(now)
         survey = self._run(
             self._steps.leases.renew_and_survey(
                 self.me,
+                timers_back_s,
                 lease_s=settings.lease_s,
                 state="paused" if self._breaker.open else "ok",
                 detail=detail[:500],
@@ -293,6 +299,7 @@ class RelayLease:
         )
         if survey is None:
             raise FencedOff
+        self._timers.schedule.record_probe(time.monotonic(), timers_back_s, survey.timer_in_s)
         self._renewed_at = now
         self._stored_source = self._source.name
         return survey

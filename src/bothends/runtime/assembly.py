@@ -29,6 +29,7 @@ from bothends.relay.events import TopicAway
 from bothends.repairs.retentions import retentions_beside
 from bothends.runtime.child_link import Report
 from bothends.runtime.counters import Counters
+from bothends.runtime.debezium_timers import DebeziumTimers
 from bothends.runtime.meter import Meter
 from bothends.runtime.probes import Probes
 from bothends.runtime.purger import Purger
@@ -113,6 +114,7 @@ class Assembly:
                 resources = await self._lifespans(stack, consumers)
                 for consumer in consumers:
                     components += self._worker(consumer, membership.index, resources.get(consumer.service.name), task)
+                components += self._debezium_timers(consumers)
                 components.append(Component("membership", membership.run, helps=True))
                 if self._replacement is not None:
                     watch = partial(self._replacement.run, partial(self._hand_over, membership))
@@ -317,6 +319,16 @@ class Assembly:
         open_own = None if self._shared_broker(settings) else partial(open_broker, url)
         threads = self._feature_threads.add(worker, url, open_own, create_queues=settings.create_topics)
         return [component, *(Component(name, run, helps=True) for name, run in threads.items())]
+
+    def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[Component]:
+        """Returns a thread for each of their outboxes that Debezium publishes."""
+        found: dict[Host, Component] = {}
+        for service in dict.fromkeys(consumer.service for consumer in consumers if consumer.service.debezium):
+            settings = self._app.settings[service.name]
+            host = self.host(settings, service.schema)
+            timers = DebeziumTimers(host.store, host.connect_briefly, settings.lease_s)
+            found.setdefault(host, Component(f"timers {service.name}", timers.run, helps=True))
+        return list(found.values())
 
     def _purgers(self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]) -> list[Component]:
         components = []

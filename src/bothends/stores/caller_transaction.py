@@ -66,7 +66,7 @@ def handle_of_class(cls: type[Any]) -> Handle | None:
     return None
 
 
-def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox") -> Handle:
+def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: str = "add") -> Handle:
     """Returns the kind of ``tx``. Raises TypeError that names the right method, or the handle to pass instead."""
     cls: Any = type(tx)
     handle = handle_of_class(cls)
@@ -79,9 +79,9 @@ def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox") -> Handle:
             "Django, asyncpg, sqlite3 or aiosqlite, or a handler's ctx"
         )
     if handle.asynchronous and not asynchronous:
-        raise TypeError(f"a {cls.__qualname__} is asynchronous: use `await {box}.add_async(...)`")
+        raise TypeError(f"a {cls.__qualname__} is asynchronous: use `await {box}.{method}_async(...)`")
     if asynchronous and not handle.asynchronous:
-        raise TypeError(f"a {cls.__qualname__} is synchronous: use `{box}.add(...)`, without await")
+        raise TypeError(f"a {cls.__qualname__} is synchronous: use `{box}.{method}(...)`, without await")
     return handle
 
 

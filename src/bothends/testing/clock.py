@@ -18,6 +18,7 @@ __all__ = ["VirtualClock", "clock_forward", "earlier", "forget_expired", "retry_
 _TIMES: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("outbox", ("deliver_at",)),
     ("delayed", ("deliver_at",)),
+    ("timers", ("due_at", "latest_at")),
     ("held", ("next_at", "held_at")),
     ("blocked_keys", ("next_at", "lease_until", "since")),
     ("parked", ("parked_at",)),
@@ -77,8 +78,8 @@ def earlier(store: Store, name: str, columns: Sequence[str], seconds: float) -> 
 def seconds_to_next_retry(store: Store, consumers: Sequence[int]) -> Steps[float | None]:
     """Returns the seconds until the next retry is due (0: now), or None if none waits.
 
-    Counts messages parked by ``consumers`` (their ids) and held events. Delayed events, keys that an operator must release,
-    and messages that wait for a newer schema don't count.
+    Counts messages parked by ``consumers`` (their ids) and held events. Delayed events, timers, keys that an operator must
+    release, and messages that wait for a newer schema don't count.
     """
     numbers = ", ".join(str(int(number)) for number in consumers) or "null"
     waits: list[float] = []

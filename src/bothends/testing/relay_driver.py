@@ -49,8 +49,8 @@ class Publishing:
         return stop.worked
 
     def topics(self) -> list[str]:
-        """Returns the topics of the waiting events, in order of their first event. Used to create topics that no service
-        declares."""
+        """Returns the topics of the waiting events, in order of their first event, and of timers. Used to create topics
+        that no service declares."""
         return self._database.run(_topics(self._database.store))
 
 
@@ -93,7 +93,7 @@ def _due(store: Store) -> Steps[int]:
             f"select '', count(*) from {table(store, 'outbox')} where deliver_at is null or deliver_at <= {now}"
         )
     found = sum(int(row[1]) for row in waiting.rows)
-    for name, column in (("delayed", "deliver_at"), ("held", "next_at")):
+    for name, column in (("delayed", "deliver_at"), ("held", "next_at"), ("timers", "due_at")):
         result = yield Sql(f"select count(*) from {table(store, name)} where {column} <= {now}")
         found += int(result.rows[0][0])
     return found
@@ -101,7 +101,8 @@ def _due(store: Store) -> Steps[int]:
 
 def _topics(store: Store) -> Steps[list[str]]:
     result = yield Sql(f"select topic from {table(store, 'outbox')} group by topic order by min(seq) limit {_COUNT_MAX}")
-    return [str(topic) for (topic,) in result.rows]
+    later = yield Sql(f"select distinct topic from {table(store, 'timers')} order by topic limit {_COUNT_MAX}")
+    return [str(topic) for (topic,) in result.rows + later.rows]
 
 
 def added_ids(store: Store) -> Steps[list[str]]:

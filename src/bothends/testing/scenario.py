@@ -12,6 +12,7 @@ import functools
 import weakref
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self
 
 from bothends.codecs.cloudevents import from_record
@@ -118,6 +119,14 @@ class Scenario:
         return self
 
     # Playing
+
+    def advance(self, by: timedelta) -> Self:
+        """Moves the clock forward, ``by`` 0 or more. The next round publishes the timers and delayed events that are due then.
+        Raises ValueError for a time that goes back."""
+        if by < timedelta(0):
+            raise ValueError(f"the clock only goes forward, not by {by}")
+        self._stage.advance(by.total_seconds())
+        return self
 
     def run(self) -> list[str]:
         """Plays rounds until every queue is empty. Returns lines ``<consumer> <n> <outcome>``, in which n numbers the

@@ -1,0 +1,85 @@
+"""Fires due timers, a batch at a time, on its caller's thread and connection."""
+
+from __future__ import annotations
+
+import time
+
+from bothends.core.timers import SWEEP_S, FiringSchedule
+from bothends.stores.contract import TimerSteps
+from bothends.stores.faults import is_refusal, sqlstate_of
+from bothends.stores.steps import Run
+from bothends.stores.troubles import told
+from bothends.telemetry import logs
+
+__all__ = ["TimerFiring"]
+
+RETRY_S = 60.0
+"""Seconds after which a timer is tried again whose event the outbox has refused."""
+_ALONE_MAX = 50
+"""Most timers that are tried one by one after a batch has failed, so that a relay's lease does not run out meanwhile."""
+_log = logs.get("timers")
+
+
+class TimerFiring:
+    """``ahead_s`` is how far a probe looks ahead. It must be longer than the time between two probes."""
+
+    def __init__(self, steps: TimerSteps, ahead_s: float) -> None:
+        self._steps = steps
+        self._ahead_s = ahead_s
+        self.schedule = FiringSchedule()
+
+    def probe(self, run: Run) -> None:
+        """Learns when the next timer is due. A relay's renewal does the same without a statement of its own."""
+        back_s = self.schedule.back_s(time.monotonic())
+        due_in_s = run(self._steps.probe(back_s, self._ahead_s))
+        self.schedule.record_probe(time.monotonic(), back_s, due_in_s)
+
+    def fire_batch(self, run: Run) -> int:
+        """Returns how many timers have fired. Raises the driver's error for an outage, but not for a refusal: other events
+        must still be published, and ``health`` reports the timers."""
+        try:
+            fired = self._fire_together_or_alone(run)
+        except Exception as error:
+            if not is_refusal(error):
+                raise
+            _log.warning(
+                "timers_not_fired",
+                error=_describe(error),
+                effect=f"due timers wait, and are tried again in {SWEEP_S:.0f} s",
+                do="give this role the rights that `bothends schema sql --grants relay=ROLE` prints",
+            )
+            self.schedule.rest(time.monotonic(), SWEEP_S)
+            return 0
+        self.schedule.record_batch(time.monotonic(), fired)
+        self.probe(run)
+        return fired
+
+    def _fire_together_or_alone(self, run: Run) -> int:
+        back_s = self.schedule.back_s(time.monotonic())
+        try:
+            return run(self._steps.fire(back_s))
+        except Exception as error:
+            if not is_refusal(error):
+                raise
+        fired = 0
+        for timer in run(self._steps.first_due(back_s, _ALONE_MAX)):
+            try:
+                fired += run(self._steps.fire(only=timer))
+            except Exception as error:
+                if not is_refusal(error):
+                    raise
+                run(self._steps.postpone(timer, _describe(error), RETRY_S))
+                _log.warning(
+                    "timer_refused",
+                    source=timer.source,
+                    timer=timer.name,
+                    error=_describe(error),
+                    effect=f"it is tried again in {RETRY_S:.0f} s; other timers fire meanwhile",
+                )
+        return fired
+
+
+def _describe(error: Exception) -> str:
+    """Leaves out the database's text, which may quote the row."""
+    code = sqlstate_of(error)
+    return told(error) if code is None else f"{told(error)} (SQLSTATE {code})"
