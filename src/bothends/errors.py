@@ -25,7 +25,7 @@ Exception
 │   ├── RegistryError
 │   ├── StoreUnavailable
 │   └── PositionLost
-├── Permanent, Transient, RetryAfter
+├── Permanent, Transient, RetryAfter, Unavailable
 └── NotSent
 """
 
@@ -57,6 +57,7 @@ __all__ = [
     "RetryAfter",
     "StoreUnavailable",
     "Transient",
+    "Unavailable",
     "Undecodable",
     "UnsafeSavepoint",
     "InProgress",
@@ -307,6 +308,25 @@ class RetryAfter(Transient):
     def __init__(self, seconds: float) -> None:
         super().__init__(f"retry after {seconds} s")
         self.seconds = seconds
+
+
+class Unavailable(Transient):
+    """Raised by a handler: the other ``system`` is down, so this run costs no attempt.
+
+    Args:
+        system: A short name, such as ``"stripe"``. ``health`` and the metrics show its first 100 characters, so put no data
+            of the message into it.
+        retry_after: Least seconds until the next call; at most 3,600 count. A text such as ``"30"`` is read as a number,
+            and any other text is ignored.
+        not_sent: Within ``ctx.once``: the call has certainly had no effect, as with ``NotSent``. Otherwise its outcome is
+            unknown.
+    """
+
+    def __init__(self, system: str, *, retry_after: float | str | None = None, not_sent: bool = False) -> None:
+        super().__init__(system)
+        self.system = system
+        self.retry_after = retry_after
+        self.not_sent = not_sent
 
 
 class NotSent(Exception):

@@ -17,7 +17,7 @@ from typing import Any, Literal
 
 from bothends.core.error_texts import ERROR_MAX, TRACEBACK_MAX, attribute_of, describe_error, plain, text_of, traceback_of
 from bothends.core.retry import DELAY_MAX_S, Retry
-from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Undecodable
+from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Unavailable, Undecodable
 
 __all__ = [
     "ERROR_MAX",
@@ -29,6 +29,7 @@ __all__ = [
     "HandlerTimeout",
     "OutcomeUnknown",
     "SwallowedError",
+    "bounded_delay_s",
     "class_path",
     "describe_error",
     "fingerprint",
@@ -36,6 +37,7 @@ __all__ = [
     "history_with",
     "judge",
     "judge_crash",
+    "members_of",
     "plain",
     "traceback_of",
 ]
@@ -105,7 +107,7 @@ def judge(
     dead = certain or retry.exhausted(failures)
     delay_s = retry.delay_s(failures, jitter)
     if isinstance(decisive, RetryAfter):
-        delay_s = _bounded(attribute_of(decisive, "seconds", delay_s))
+        delay_s = bounded_delay_s(attribute_of(decisive, "seconds", delay_s))
     text = describe_error(decisive, hide)
     about = None if about is None else {"class": plain(class_path(error))[:ERROR_MAX], **about}
     return Failure(
@@ -139,13 +141,19 @@ def judge_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[]
     )
 
 
-def _decisive(error: BaseException) -> BaseException:
-    """Returns the error that decides what follows: of a group, as ``asyncio.TaskGroup`` raises them, the most specific one."""
+def members_of(error: BaseException) -> list[BaseException]:
+    """Returns ``error``, and if it is a group, as ``asyncio.TaskGroup`` raises them, the errors in it."""
     found = [error]
     for one in found:
         if isinstance(one, BaseExceptionGroup):
             found += one.exceptions[: _MEMBERS_MAX - len(found)]
-    kinds = (OutcomeUnknown, Permanent, RetryAfter, Transient)
+    return found
+
+
+def _decisive(error: BaseException) -> BaseException:
+    """Returns the error that decides what follows: of a group, the most specific one."""
+    found = members_of(error)
+    kinds = (OutcomeUnknown, Permanent, Unavailable, RetryAfter, Transient)
     return next((one for kind in kinds for one in found if isinstance(one, kind)), found[-1] if len(found) == 2 else error)
 
 
@@ -169,7 +177,8 @@ def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
     return "handler_error", False
 
 
-def _bounded(seconds: object) -> float:
+def bounded_delay_s(seconds: object) -> float:
+    """Returns the delay that a handler has asked for, within the limits; 0 for what is no number."""
     try:
         value = float(seconds)  # type: ignore[arg-type]
     except (TypeError, ValueError, OverflowError):

@@ -33,10 +33,13 @@ class Retry:
         crashes: How often the process may die while it runs this message alone, before the message is dead. None: no limit.
         permanent: Exceptions for which a retry cannot help, besides ``Permanent``.
         transient: Exceptions that are retried although ``permanent`` names a class above them.
+        unavailable: Exceptions that mean that another system is down, besides ``Unavailable``. They cost no attempt. If
+            ``permanent`` or ``transient`` names a nearer class of the error, that decides.
         mode: Deprecated, and without effect.
 
     Raises:
-        ValueError: For numbers out of range.
+        ValueError: For numbers out of range, and for an entry of ``unavailable`` that is no class of exceptions or is
+            in another list too.
     """
 
     attempts: int | None = 5
@@ -48,6 +51,7 @@ class Retry:
     crashes: int | None = 2
     permanent: Sequence[type[Exception]] = ()
     transient: Sequence[type[Exception]] = ()
+    unavailable: Sequence[type[Exception]] = ()
     mode: Literal["park", "block", "topic"] = field(default=NOT_GIVEN, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -61,6 +65,12 @@ class Retry:
             raise ValueError(f"then is 'pass' or 'hold', not {self.then!r}")
         object.__setattr__(self, "permanent", tuple(self.permanent))
         object.__setattr__(self, "transient", tuple(self.transient))
+        object.__setattr__(self, "unavailable", tuple(self.unavailable))
+        for one in self.unavailable:
+            if not _is_class_of_exceptions(one):
+                raise ValueError(f"unavailable takes classes of exceptions, such as [ConnectionError], not {one!r}")
+            if one in (*self.permanent, *self.transient):
+                raise ValueError(f"{one.__name__} is in unavailable, and in permanent or transient: name it only once")
 
     def delay_s(self, failures: int, jitter: float) -> float:
         """Returns the seconds to wait after ``failures`` failed runs (1 or more). ``jitter`` is a random number
@@ -70,3 +80,7 @@ class Retry:
     def exhausted(self, failures: int) -> bool:
         """Returns whether no retry is left after ``failures`` failed runs."""
         return self.attempts is not None and failures >= self.attempts
+
+
+def _is_class_of_exceptions(given: object) -> bool:
+    return isinstance(given, type) and issubclass(given, Exception)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TypeVar
 
 from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_error
-from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable
+from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable, Unavailable
 from bothends.handling.transactions.commands import HandlerResult, Released, Superseded
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
@@ -247,7 +247,7 @@ def is_cut_off(run: HandlerResult, silence: Silence) -> bool:
     """Returns whether the run has lost its connection while it cancelled a statement, which a silent database may have
     caused. Nobody may have noticed that silence yet."""
     is_lost = not run.usable and isinstance(run.raised, CancelledError)
-    return is_lost and silence is not Silence.PROCESS and not isinstance(run.error, Permanent | RetryAfter)
+    return is_lost and silence is not Silence.PROCESS and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
 
 
 def may_be_excused(error: BaseException, silence: Silence) -> bool:

@@ -1,0 +1,186 @@
+"""Decides, for one handler, whether the system that it calls is down: a circuit breaker that all workers share (ADR 72).
+
+    CLOSED ── five keys fail, none succeeds between ──▶ OPEN ── a probe succeeds ──▶ RESUMING ── 2, 4 ... 64 keys ──▶ CLOSED
+                                                         ▲───────────── failures return ─────────────┘
+
+While it is not closed, messages are *set aside*: parked without a run. A *probe* is the one key that may run while it is open.
+
+No clock tells whether a run began after a failure. Each failure gets a *mark*, the next value of ``serial``. A run reads
+``serial`` before it begins, and its success raises ``proven`` to that value. Times are Unix seconds of the database's clock.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import NamedTuple
+
+from bothends.core.backoff import Backoff
+
+__all__ = [
+    "KEYS_WAITING_MAX",
+    "PACE_MAX",
+    "RETRY_AFTER_MAX_S",
+    "TRIP_KEYS",
+    "Circuit",
+    "CircuitState",
+    "FailedCall",
+    "after_failure",
+    "after_step",
+    "after_success",
+    "is_message_to_blame",
+    "with_probe",
+]
+
+TRIP_KEYS = 5
+"""Different keys that must fail, with no success between, before the circuit opens."""
+KEYS_WAITING_MAX = 1_000
+"""Keys that are set aside before the consumer stops fetching."""
+PACE_MAX = 64
+"""Most keys of one step while resuming. After it the circuit closes."""
+RETRY_AFTER_MAX_S = 3_600.0
+_PROBE_PAUSES = Backoff(1.0, 20.0)
+_COSTLY_PROBE_PAUSES = Backoff(30.0, 900.0)
+_STEP_S = 1.0
+"""Least seconds between two probes, and between two steps while resuming."""
+_SILENT_STEP_S = 10.0
+"""Seconds after which a step is repeated if none of its keys has succeeded."""
+_IDLE_S = 60.0
+"""Seconds after which a circuit ends if no message has come back to it."""
+
+
+class CircuitState(enum.Enum):
+    """The values of ``outages.state``."""
+
+    CLOSED = "closed"
+    OPEN = "open"
+    RESUMING = "resuming"
+
+
+class FailedCall(NamedTuple):
+    """A run that has failed because another system is unavailable."""
+
+    key: str
+    """A digest of the message's key, or of its id if it has none."""
+    system: str
+    call: str = ""
+    """The name of the ``ctx.once`` that has failed; empty if none has."""
+    retry_after_s: float = 0.0
+    is_costly: bool = False
+    """Whether it has left an unknown outcome for a person to resolve. So may each probe, which must then be rare."""
+
+
+class Circuit(NamedTuple):
+    """The state of one handler. It exists only from a failure until shortly after the last failed message has come back."""
+
+    serial: int
+    since_s: float
+    """When the present failures began."""
+    next_s: float
+    """When the next probe or step is due. If it is closed: when the last failed message is."""
+    state: CircuitState = CircuitState.CLOSED
+    proven: int = 0
+    system: str = ""
+    call: str = ""
+    """If not empty, only a run that has got an answer to this ``ctx.once`` is a success."""
+    keys: tuple[str, ...] = ()
+    """The keys that have failed since the last success, up to ``TRIP_KEYS``."""
+    probes: int = 0
+    """Probes that have failed in a row."""
+    probe: str = ""
+    """The key that may run while it is open."""
+    pace: int = 0
+    """The keys of the latest step while resuming."""
+
+    @classmethod
+    def new(cls, now_s: float) -> Circuit:
+        """Returns a closed circuit. Its serial is the time in microseconds, and so above the marks of earlier circuits."""
+        return cls(int(now_s * 1_000_000), now_s, now_s)
+
+    @property
+    def mark(self) -> int:
+        """The mark of a failure that has happened before this state was read."""
+        return self.serial + 1
+
+    @property
+    def is_tripped(self) -> bool:
+        return self.state is not CircuitState.CLOSED
+
+    def is_due(self, now_s: float) -> bool:
+        """Returns whether a probe or a step may begin. No pause is that long, unless the clock was set back."""
+        return not now_s < self.next_s <= now_s + RETRY_AFTER_MAX_S + _STEP_S
+
+    def is_idle(self, now_s: float) -> bool:
+        """Returns whether every message that has failed should have come back by now."""
+        return now_s >= self.next_s + _IDLE_S
+
+    def closed(self, now_s: float) -> Circuit:
+        return self._replace(state=CircuitState.CLOSED, serial=self.mark, next_s=now_s, keys=(), probes=0, probe="", pace=0)
+
+
+def is_message_to_blame(seen: Circuit | None, present: Circuit, failed: FailedCall, last_mark: int) -> bool:
+    """Returns whether a message has failed again although the system works. ``seen`` was read before its run, ``present``
+    after it. Another run must have begun after its last failure and succeeded before this run, and no key may have failed
+    since."""
+    return (
+        seen is not None
+        and seen.proven >= last_mark
+        and seen.call == failed.call
+        and not (seen.is_tripped or present.is_tripped or present.keys)
+    )
+
+
+def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, was_probe: bool, delay_s: float) -> Circuit:
+    """Returns the state after a failed run, whose message comes back in ``delay_s`` seconds."""
+    if circuit.state is CircuitState.OPEN and not was_probe:  # it began before the circuit opened
+        return circuit
+    keys = circuit.keys if failed.key in circuit.keys else (*circuit.keys, failed.key)[:TRIP_KEYS]
+    noted = circuit._replace(
+        keys=keys,
+        system=failed.system,
+        call=failed.call,
+        proven=circuit.proven if failed.call == circuit.call else 0,
+        since_s=circuit.since_s if circuit.keys or circuit.is_tripped else now_s,
+    )
+    if circuit.state is CircuitState.OPEN:
+        return _opened(noted, failed, now_s, probes=circuit.probes + 1)
+    if circuit.state is CircuitState.RESUMING:  # one poisoned key among many must not end it
+        return _opened(noted, failed, now_s, probes=0) if len(keys) >= min(circuit.pace, TRIP_KEYS) else noted
+    if len(keys) >= TRIP_KEYS:
+        return _opened(noted, failed, now_s, probes=0)
+    return noted._replace(serial=circuit.mark, next_s=max(circuit.next_s, now_s + delay_s))
+
+
+def _opened(circuit: Circuit, failed: FailedCall, now_s: float, *, probes: int) -> Circuit:
+    pauses = _COSTLY_PROBE_PAUSES if failed.is_costly else _PROBE_PAUSES
+    next_s = now_s + max(pauses.after(probes + 1), failed.retry_after_s)
+    return circuit._replace(state=CircuitState.OPEN, serial=circuit.mark, next_s=next_s, probes=probes, probe="", pace=0)
+
+
+def after_success(circuit: Circuit, seen: Circuit | None, now_s: float) -> Circuit:
+    """Returns the state after a run that shows the system to work. ``seen`` was read before it began."""
+    proven = circuit.proven if seen is None else max(circuit.proven, seen.serial)
+    if circuit.state is not CircuitState.OPEN:
+        return circuit._replace(proven=proven, keys=())
+    if seen is None or seen.state is not CircuitState.OPEN:  # it began before the circuit opened
+        return circuit
+    return circuit._replace(state=CircuitState.RESUMING, proven=proven, next_s=now_s, keys=(), probe="", pace=1)
+
+
+def with_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
+    """Returns an open circuit in which ``key`` may run. If that key proves nothing, the next one follows soon."""
+    return circuit._replace(serial=circuit.mark, probe=key, next_s=now_s + _STEP_S)
+
+
+def after_step(circuit: Circuit, now_s: float) -> Circuit:
+    """Returns a resuming circuit whose ``pace`` keys may run now, a closed one, or the same if no step is due."""
+    if not circuit.is_due(now_s):
+        return circuit
+    if circuit.proven >= circuit.serial:
+        pace = 2 * circuit.pace
+    elif circuit.is_due(now_s - _SILENT_STEP_S):
+        pace = circuit.pace
+    else:
+        return circuit
+    return (
+        circuit.closed(now_s) if pace > PACE_MAX else circuit._replace(serial=circuit.mark, pace=pace, next_s=now_s + _STEP_S)
+    )
