@@ -17,7 +17,7 @@ BLOCKS_MAX, ROWS_MAX, STEPS_MAX = 1_000, ROWS // 5, 2 * ROWS
 
 SMALL = {
     *("consumers", "consumer_hours", "group_members", "group_positions", "kept_topics", "sources", "runs", "sessions"),
-    *("relays", "relay_lanes", "relay_log", "dead_counts", "dead_holds", "parked_seq"),
+    *("relays", "relay_lanes", "relay_log", "dead_counts", "dead_holds", "outages", "parked_seq"),
 }
 """Tables that grow with the number of processes, topics or causes, and not with the events."""
 

@@ -55,6 +55,7 @@ _KEYS = {
     "manifests": "id",
     "dropped": "consumer, id, source",
     "resent_keys": "consumer, resend, topic, key",
+    "outages": "consumer, handler",
 }
 """The tables with rows of consumers, each with its primary key."""
 CONSUMER_TABLES = tuple(_KEYS)

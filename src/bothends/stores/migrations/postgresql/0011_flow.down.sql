@@ -5,3 +5,4 @@ drop index {s}.blocked_keys_lines, {s}.blocked_keys_failing, {s}.parked_waiting,
 alter table {s}.blocked_keys drop column line, drop column turn;
 alter table {s}.runs drop column slots;
 drop table {s}.limit_counters;
+drop table {s}.outages;

@@ -45,6 +45,25 @@ create table {s}.limit_counters (
 alter table {s}.runs add column slots text;
 create index runs_with_slots on {s}.runs (id) where slots is not null;
 
+-- The circuit breaker of a handler whose runs have found another system unavailable. See core/circuit.py.
+create table {s}.outages (
+    consumer bigint not null,
+    handler text not null,                   -- the type of its events, or the name of a task
+    version bigint not null,                 -- grows with each change
+    state text not null,                     -- closed | open | resuming
+    system text not null,
+    call text not null,                      -- the name of the ctx.once that has failed
+    since float8 not null,                   -- Unix seconds, like next_at
+    next_at float8 not null,
+    serial bigint not null,
+    proven bigint not null,
+    keys text not null,                      -- digests of the keys that have failed since the last success
+    probe text not null,                     -- the key that may run while it is open
+    probes int not null,
+    pace int not null,
+    primary key (consumer, handler)
+);
+
 -- Workers and relays use the new tables, so each role gets on them what it has on runs or on relays.
 do $$
 declare
@@ -55,6 +74,6 @@ begin
         from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
         where oid in ('{s}.runs'::regclass, '{s}.relays'::regclass)
     loop
-        execute 'grant ' || given.what || ' on {s}.timers, {s}.limit_counters to ' || given.who;
+        execute 'grant ' || given.what || ' on {s}.outages, {s}.timers, {s}.limit_counters to ' || given.who;
     end loop;
 end $$;

@@ -10,3 +10,4 @@ alter table bothends_blocked_keys drop column line;
 alter table bothends_blocked_keys drop column turn;
 alter table bothends_runs drop column slots;
 drop table bothends_limit_counters;
+drop table bothends_outages;

@@ -30,3 +30,21 @@ create table bothends_limit_counters (
 ) strict, without rowid;
 alter table bothends_runs add column slots text;
 create index bothends_runs_with_slots on bothends_runs (id) where slots is not null;
+
+create table bothends_outages (
+    consumer integer not null,
+    handler text not null,
+    version integer not null,
+    state text not null,
+    system text not null,
+    call text not null,
+    since real not null,
+    next_at real not null,
+    serial integer not null,
+    proven integer not null,
+    keys text not null,
+    probe text not null,
+    probes integer not null,
+    pace integer not null,
+    primary key (consumer, handler)
+) strict;
