@@ -17,7 +17,6 @@ from typing import NamedTuple
 from bothends.core.backoff import Backoff
 
 __all__ = [
-    "KEYS_WAITING_MAX",
     "PACE_MAX",
     "RETRY_AFTER_MAX_S",
     "TRIP_KEYS",
@@ -33,8 +32,6 @@ __all__ = [
 
 TRIP_KEYS = 5
 """Different keys that must fail, with no success between, before the circuit opens."""
-KEYS_WAITING_MAX = 1_000
-"""Keys that are set aside before the consumer stops fetching."""
 PACE_MAX = 64
 """Most keys of one step while resuming. After it the circuit closes."""
 RETRY_AFTER_MAX_S = 3_600.0

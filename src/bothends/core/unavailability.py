@@ -69,6 +69,9 @@ class Wait(msgspec.Struct, frozen=True):
     redrives: int = 0
     """Those of the message. A redrive begins a new wait."""
 
+    def marked(self, mark: int) -> Wait:
+        return Wait(self.runs, self.waited_s, mark, self.redrives)
+
     def delay_s(self, jitter: float) -> float:
         """Returns the seconds until the next run, if this one is excused."""
         return _DELAYS.after(self.runs, jitter)
