@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from bothends.service import Consumer as Consumer
     from bothends.service import HandlerDecorator as HandlerDecorator
     from bothends.service import Service as Service
+    from bothends.service.on_dead import HandlerFailure as HandlerFailure
     from bothends.versions import downcast as downcast
     from bothends.versions import upcast as upcast
 
@@ -74,6 +75,7 @@ _ROOMS = {
     "outbox": "AddOptions AsyncTransaction Outbox SyncTransaction",
     "runtime.embedded": "running",
     "service": "BatchHandlerDecorator Consumer HandlerDecorator Service",
+    "service.on_dead": "HandlerFailure",
     "versions": "downcast upcast",
 }
 _ROOM_OF = {name: room for room, names in _ROOMS.items() for name in names.split()}

@@ -151,7 +151,7 @@ class Backend(BaseTaskBackend):
     def _refine(self, consumer: Consumer) -> None:
         """Gives each call a handler with the options of its task."""
         [(type_, declared)] = consumer.handlers.items()
-        common = replace(declared, on_dead=task_logging.given_up)
+        common = replace(declared, after_dead=task_logging.given_up)
 
         @cache
         def handler(options: TaskOptions, is_async: bool) -> Handler:

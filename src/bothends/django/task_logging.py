@@ -184,6 +184,6 @@ atexit.register(_reporter.finish)
 
 
 def given_up(store: Store, message: Message, failure: Failure) -> None:
-    """Is the ``on_dead`` of a queue."""
+    """Is the ``after_dead`` of a queue."""
     if signals.logger.isEnabledFor(logging.ERROR):
         _reporter.add(_Death(store, message, failure))

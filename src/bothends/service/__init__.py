@@ -29,6 +29,7 @@ from bothends.inbox import Inbox
 from bothends.jobs import JobRun
 from bothends.outbox import Outbox
 from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, gives_coroutines, name_of
+from bothends.service.on_dead import build_on_dead_decorator
 from bothends.service.rules import check_command, check_keep, check_queues, check_ranges, check_sequence, whole
 from bothends.telemetry import logs
 from bothends.versions import chain, check_upcasters
@@ -52,6 +53,7 @@ __all__ = [
 ]
 
 E = TypeVar("E")
+F = TypeVar("F", bound=Callable[..., object])
 R = TypeVar("R")
 
 PUBLISH_RETRY = Retry(attempts=10, then="hold")
@@ -103,6 +105,8 @@ class Consumer:
     """Whether it reads them without being asked to, since its workers make their topics."""
     ordered: bool = True
     late: Literal["dead", "run"] = "dead"
+    on_dead_handlers: dict[str, Handler] = field(default_factory=dict)
+    """The functions of ``on_dead``, by event type."""
 
     @property
     def reads_bands(self) -> bool:
@@ -201,6 +205,22 @@ class Consumer:
                 f"sends the writes of many calls together; remove pipeline=True"
             )
         return (BatchHandlerDecorator if batch else HandlerDecorator)(self, event, effects, batch, pipeline)
+
+    def on_dead(self, event: type[object]) -> Callable[[F], F]:
+        """Registers a function ``(event, ctx, failure)`` that runs when the handler of this type has failed for good.
+
+        Its writes and events are committed with the dead letter, at most once for each message, and never if an effect of the
+        message may have happened. If it fails, the dead letter is stored without them. ``failure`` is a ``HandlerFailure``;
+        it may be left out, and then ``ctx`` too.
+
+        Args:
+            event: The class of a handler that is registered already.
+
+        Raises:
+            ConfigError: Without such a handler, for a second function of the same type, and for one that is not sync or async
+                as the handlers are.
+        """
+        return build_on_dead_decorator(self, event)
 
     def check_versions(self) -> None:
         """Raises ConfigError if the upcasters of a handled event have a gap, or it does not fit its codec. Workers call it."""

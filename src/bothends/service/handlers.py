@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_origin, overload
 
@@ -22,7 +22,16 @@ if TYPE_CHECKING:
     B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
     C = TypeVar("C", bound="Context[Any] | AsyncContext[Any]")
 
-__all__ = ["TASK_TIMEOUT_S", "BatchHandlerDecorator", "Handler", "HandlerDecorator", "gives_coroutines", "name_of"]
+__all__ = [
+    "TASK_TIMEOUT_S",
+    "BatchHandlerDecorator",
+    "Handler",
+    "HandlerDecorator",
+    "gives_coroutines",
+    "is_async_handler",
+    "name_of",
+    "refuse_uncallable",
+]
 
 E = TypeVar("E")
 R = TypeVar("R")
@@ -50,7 +59,7 @@ class Handler:
     retry: Retry | None = None
     timeout_s: float | None = None
     """These two replace the consumer's, whose ``timeout_s`` must be the longest."""
-    on_dead: Callable[[Store, Message, Failure], None] | None = None
+    after_dead: Callable[[Store, Message, Failure], None] | None = None
     """A worker calls it when it has committed a dead letter of this handler. It must neither wait nor raise."""
 
     @property
@@ -85,6 +94,34 @@ def _named(annotation: object) -> str:
     """Returns the class that an annotation names, also if annotations are strings."""
     named = annotation if isinstance(annotation, str) else getattr(get_origin(annotation) or annotation, "__name__", "")
     return named.partition("[")[0].rpartition(".")[2]
+
+
+def _name_context(parameters: Sequence[inspect.Parameter]) -> str:
+    return _named(parameters[1].annotation) if len(parameters) > 1 else ""
+
+
+def refuse_uncallable(fn: Callable[..., object], parameters: Sequence[inspect.Parameter], *, batch: bool) -> None:
+    """Raises ConfigError for a generator, and if the positional ``parameters`` are annotated as what they will not get."""
+    called = name_of(fn)
+    if _named(parameters[0].annotation) in _CONTEXTS:
+        raise ConfigError(f"{called}: the event comes first; write def {called.rpartition('.')[2]}(event, ctx)")
+    context = _name_context(parameters)
+    if _CONTEXTS.get(context, batch) != batch:
+        needed = context.replace("Batch", "") if not batch else context.replace("Context", "BatchContext")
+        raise ConfigError(f"{called}: with batch={batch} its ctx is a {needed}, not a {context}")
+    if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
+        raise ConfigError(
+            f"{called} contains a yield, so a call would run none of its code; remove the yield, and use ctx.emit for events"
+        )
+
+
+def is_async_handler(fn: Callable[..., object], parameters: Sequence[inspect.Parameter]) -> bool:
+    """Returns whether a worker must await the function. With a synchronous ctx, a decorator may wrap a coroutine function and
+    run it, so only the decorated function counts."""
+    context = _name_context(parameters)
+    if context in ("Context", "BatchContext"):
+        return inspect.iscoroutinefunction(fn)
+    return gives_coroutines(fn, declared=context in _CONTEXTS)
 
 
 class _Registers(Protocol):
@@ -126,27 +163,11 @@ class HandlerDecorator(Generic[E]):
         if not 1 <= len(parameters) or len(required) > 2:
             event = "events" if self._batch else "event"
             raise ConfigError(f"{called}: a handler takes ({event}) or ({event}, ctx)")
-        if _named(parameters[0].annotation) in _CONTEXTS:
-            raise ConfigError(f"{called}: the event comes first; write def {called.rpartition('.')[2]}(event, ctx)")
-        context = _named(parameters[1].annotation) if len(parameters) > 1 else ""
-        if _CONTEXTS.get(context, self._batch) != self._batch:
-            needed = context.replace("Batch", "") if not self._batch else context.replace("Context", "BatchContext")
-            raise ConfigError(f"{called}: with batch={self._batch} its ctx is a {needed}, not a {context}")
-        if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
-            raise ConfigError(
-                f"{called} contains a yield, so a call would run none of its code; remove the yield, and use ctx.emit "
-                f"for events"
-            )
-        # With a synchronous ctx, a decorator may wrap a coroutine function and run it, so only the decorated function counts.
-        is_async = (
-            inspect.iscoroutinefunction(fn)
-            if context in ("Context", "BatchContext")
-            else gives_coroutines(fn, declared=context in _CONTEXTS)
-        )
+        refuse_uncallable(fn, parameters, batch=self._batch)
         handler = Handler(
             event=describe(self._event),
             function=fn,
-            is_async=is_async,
+            is_async=is_async_handler(fn, parameters),
             takes_context=len(parameters) > 1,
             effects=self._effects,
             batch=self._batch,

@@ -17,6 +17,7 @@ __all__ = ["Scopes", "Sentry", "active", "flush", "guarded"]
 _log = logs.get("sentry")
 _TAGS = ("consumer", "type", "task")
 _TASK_LOGGERS = ("django_tasks", "django.tasks")
+_DEAD_EVENTS = ("message_dead", "on_dead_failed")
 _HOOKS = ("before_send", "before_send_transaction", "before_send_log", "before_send_metric", "before_send_span")
 """Options through which all passes last. A scope's processors see only events, and not yet the stack of a message."""
 
@@ -145,7 +146,7 @@ def _keeping(own: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
 
 
 def _tells_of_dead_letter(record: Any) -> bool:
-    return hasattr(record, "_dead_letter") or (_is_ours(record.name) and getattr(record, "event", "") == "message_dead")
+    return hasattr(record, "_dead_letter") or (_is_ours(record.name) and getattr(record, "event", "") in _DEAD_EVENTS)
 
 
 def _is_ours(module: str | None) -> bool:

@@ -50,7 +50,8 @@ def report_outcomes(
             with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
                 shared.observe(failed)
             if delivery.outcome is Outcome.DEAD:
-                _call_on_dead_hook(shared, delivery)
+                _call_after_dead(shared, delivery)
+                _log_missed_on_dead(group, delivery)
     log_discarded_runs(shared, transaction)
     slowest = transaction.slowest_run
     if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
@@ -69,12 +70,24 @@ def log_discarded_runs(shared: SharedState, transaction: HandlerTransaction) -> 
             _log.warning("run_discarded", **fields)
 
 
-def _call_on_dead_hook(shared: SharedState, delivery: Delivery) -> None:
+def _log_missed_on_dead(group: str, delivery: Delivery) -> None:
+    """Logs that a dead letter was stored without the work of its ``on_dead`` function."""
+    report = None if delivery.on_dead is None else delivery.on_dead.report
+    if report is None or report["state"] not in ("failed", "skipped"):
+        return
+    fields = log_fields(group, [delivery], delivery.attempts) | {"effect": "the dead letter is stored without its work"}
+    if report["state"] == "failed":
+        _log.error("on_dead_failed", **fields, error=report["error"], do="correct the function, then redrive the dead letter")
+    else:
+        _log.warning("on_dead_skipped", **fields, reason=report["error"], do="bothends dead list")
+
+
+def _call_after_dead(shared: SharedState, delivery: Delivery) -> None:
     handler = delivery.handler
     message = delivery.message
     failure = failure_of(delivery)
-    if handler is not None and handler.on_dead is not None and message is not None and failure is not None:
-        handler.on_dead(shared.config.store, message, failure)
+    if handler is not None and handler.after_dead is not None and message is not None and failure is not None:
+        handler.after_dead(shared.config.store, message, failure)
 
 
 def _warn_of_slow_sqlite_handler(shared: SharedState, seconds: float, delivery: Delivery) -> None:

@@ -10,6 +10,7 @@ from functools import partial
 from bothends.core.message_names import TASK_TYPE, message_name
 from bothends.core.states import Outcome
 from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
+from bothends.handling.transactions.on_dead import OnDeadCall
 from bothends.service import name_of
 from bothends.telemetry import sentry
 from bothends.telemetry.sentry_redaction import Hiding
@@ -42,6 +43,18 @@ def report_dead(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[De
             with sentry.guarded():
                 scopes = scopes or _create_sentry_scopes(reporting, consumer, [one])
                 reporting.dead(scopes, reason, said if error is None else error, f"{consumer} {reason} {fingerprint}")
+        if one.on_dead is not None and one.outcome is Outcome.DEAD:
+            _report_failed_on_dead(reporting, consumer, one.on_dead)
+
+
+def _report_failed_on_dead(reporting: sentry.Sentry, consumer: str, call: OnDeadCall) -> None:
+    """Reports the failure of an ``on_dead`` function as an event of its own, beside that of the dead letter."""
+    scopes, call.stand_in.scopes = call.stand_in.scopes, None
+    error, call.error = call.error, None
+    if call.report is not None and call.report["state"] == "failed":
+        with sentry.guarded():
+            scopes = scopes or _create_sentry_scopes(reporting, consumer, [call.stand_in])
+            reporting.dead(scopes, "on_dead_failed", call.report["error"] if error is None else error, scopes.name)
 
 
 def _create_sentry_scopes(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[Delivery]) -> sentry.Scopes:

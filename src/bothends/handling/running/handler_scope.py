@@ -221,6 +221,7 @@ class EffectsScope(HandlerScope):
             calling=runner.permit.calling,
             timeout_s=config.consumer.timeout_s,
             waiting=config.waiting_calls,
+            retains_doubt=bool(config.consumer.on_dead_handlers),
         )
         delivery.unknown = self._effects.unknown
 

@@ -83,6 +83,9 @@ class Effects:
     """Counts the calls of all runs of the consumer that wait for another worker's lease."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
+    retains_doubt: bool = False
+    """Whether a repeated call that fails stays unknown, since the earlier one may have happened. ``on_dead`` relies on it."""
+    _repeated_names: set[str] = field(default_factory=set)
     _used_names: set[str] = field(default_factory=set)
     _running_names: set[str] = field(default_factory=set)
 
@@ -171,6 +174,8 @@ class Effects:
                 )
                 raise _build_unknown_outcome_error(effect.name, key, row.error)
             if move is EffectMove.CALL:
+                if self.retains_doubt and EffectState(row.state) in (EffectState.UNKNOWN, EffectState.IN_PROGRESS):
+                    self._repeated_names.add(effect.name)
                 return claimed
             found = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)
             if found is NotDone.NOT_DONE:
@@ -226,6 +231,8 @@ class Effects:
         return (yield from self._store_result(effect, stored))
 
     def _record_call_failed(self, effect: EffectKey, run: int, state: EffectState, error: str) -> Steps[None]:
+        if effect.name in self._repeated_names:
+            state = EffectState.UNKNOWN
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)
         if state is not EffectState.UNKNOWN:
             self.unknown.pop(effect.name, None)

@@ -17,6 +17,7 @@ from bothends.handling.running import django_writes
 from bothends.handling.running.handler_scope import BatchHandlerScope, EffectsScope, HandlerScope
 from bothends.handling.running.middleware import wrap_in_middleware
 from bothends.handling.running.missing_awaits import close_unawaited, watch_dropped
+from bothends.handling.running.on_dead_scope import OnDeadScope
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.permit import Permit
 from bothends.handling.running.runner_connections import AttachedConnection, Borrower, ConnectionOwner
@@ -39,6 +40,7 @@ from bothends.handling.transactions.commands import (
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
+from bothends.service import Handler
 from bothends.stores.connection import AsyncConnection, Connection, PipelineGivenUp, TransactionIs
 from bothends.stores.guard import Guard, Phase
 from bothends.stores.steps import Calls, Sql, Steps
@@ -96,6 +98,7 @@ class RunnerCore(ConnectionOwner[K]):
         waited_s = self.waited_s
         handler = deliveries[0].handler
         assert handler is not None
+        on_dead = deliveries[0].on_dead
 
         scope: HandlerScope
         if command.enter is not None:  # it begins its transaction itself
@@ -110,12 +113,13 @@ class RunnerCore(ConnectionOwner[K]):
                 yield lambda: entering
             guard.move(Phase.HANDLER)
             guard.pipelining = command.pipelined
-            scope = (
-                BatchHandlerScope(self, attached, deliveries) if handler.batch else HandlerScope(self, attached, deliveries[0])
-            )
+            of_one = HandlerScope if on_dead is None else OnDeadScope
+            scope = BatchHandlerScope(self, attached, deliveries) if handler.batch else of_one(self, attached, deliveries[0])
 
-        if (call := self._wrapped_handlers.get(id(handler))) is None:
-            call = self._wrapped_handlers[id(handler)] = wrap_in_middleware(self.config, handler)
+        if on_dead is not None:
+            call = wrap_in_middleware(self.config, on_dead.bind_failure())
+        else:
+            call = self._wrapped_handlers.get(id(handler)) or self._wrap_handler(handler)
         event, ctx = self._build_handler_arguments(deliveries, scope, batch=handler.batch)
         run = orm.around(partial(call, event, ctx), ctx)
         RUNNING.set(scope)
@@ -150,6 +154,10 @@ class RunnerCore(ConnectionOwner[K]):
             facts.rows_added = scope.rows_added
         facts.waited_s = self.waited_s - waited_s
         return facts
+
+    def _wrap_handler(self, handler: Handler) -> Callable[[Any, Any], Any]:
+        call = self._wrapped_handlers[id(handler)] = wrap_in_middleware(self.config, handler)
+        return call
 
     def _clean_up_after_handler(
         self, attached: AttachedConnection[K], scope: HandlerScope, error: BaseException | None
@@ -225,7 +233,7 @@ class RunnerCore(ConnectionOwner[K]):
         )
 
     def _call_handler_traced(self, command: HandlerCall, attached: AttachedConnection[K]) -> Calls[HandlerResult]:
-        if not self.permit.begin():
+        if not self.permit.begin() and command.deliveries[0].on_dead is None:  # that call finishes a run which has begun
             raise NotBegun
         calls = self._call_handler(command, attached)
         spans = traces.active()

@@ -28,6 +28,7 @@ from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers, queue
 from bothends.telemetry import traces
 
 if TYPE_CHECKING:
+    from bothends.handling.transactions.on_dead import OnDeadCall
     from bothends.service import Consumer, Handler
     from bothends.telemetry.sentry import Scopes
 
@@ -105,6 +106,10 @@ class Delivery(msgspec.Struct, eq=False):
     """What has made it a dead letter. Saved only for Sentry, since it refers to the handler's frames."""
     about_run: dict[str, str] | None = None
     """What its history is to record of the latest run, if that fails."""
+    may_be_committed: bool = False
+    """Whether a COMMIT of its run got no answer, and no later run can show that it has not landed."""
+    on_dead: OnDeadCall | None = None
+    """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:

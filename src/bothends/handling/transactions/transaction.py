@@ -38,6 +38,7 @@ from bothends.handling.transactions.crash_suspects import CrashSuspect, names_of
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRuns
 from bothends.handling.transactions.marker_calls import OpenCall, call_of
+from bothends.handling.transactions.on_dead import OnDeadCall, note_unanswered_commit, plan_on_dead, resume_on_dead
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.replies import expire, expire_unless_begun
 from bothends.handling.transactions.sequences import find_out_of_sequence
@@ -121,6 +122,8 @@ class HandlerTransaction(ABC):
         """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
         self._disconnected_while_cancelling = False
         """Whether a run of the open transaction has lost its connection in a cancelled statement."""
+        self._on_dead: OnDeadCall | None = None
+        """Set while the current transaction stores a dead letter whose type has an ``on_dead`` function."""
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
         """Notes that the run of ``culprits`` was abandoned. The thread that has taken over calls this, and then ``commands``.
@@ -145,6 +148,7 @@ class HandlerTransaction(ABC):
             if (
                 delivery.effects
                 or delivery.preceding_runs
+                or delivery.on_dead is not None
                 or suspects.get(delivery.name) is not None
                 or (delivery.stored is not None and self._needs_own_transaction(delivery))
             ):
@@ -232,7 +236,9 @@ class HandlerTransaction(ABC):
         except CommitRefused as error:
             raise Unattributed(SwallowedError(str(error))) from error
         except Exception as error:
-            raise verdict_at_commit(error, self._find_silent_side()) from error
+            found = verdict_at_commit(error, self._find_silent_side())
+            note_unanswered_commit(self.config, self.discarded_runs.runs, found)
+            raise found from error
         if last and transaction is not None:
             self.marker_id = None
 
@@ -308,6 +314,8 @@ class HandlerTransaction(ABC):
     def _call_handlers(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
         longer begin."""
+        if self._on_dead is not None:
+            yield from self._call_on_dead(self._on_dead, writes)
         batch_sizer = self.config.batch_sizer
         groups = self._group_into_handler_calls(runs)
         until_s = self._compute_deadline_s()
@@ -332,6 +340,17 @@ class HandlerTransaction(ABC):
             ran += 1
         yield from self._send_pipeline()
         return [delivery for left in groups[ran:] for delivery in left]
+
+    def _call_on_dead(self, call: OnDeadCall, writes: PendingWrites) -> Commands[None]:
+        """Calls the function of the dead letter in ``writes``, if it may be called."""
+        if not (yield from self._execute_bookkeeping(call.claim(writes))):
+            return
+        try:
+            writes.rows_added = (yield from self._call_handler([call.stand_in])).rows_added
+        except Released as error:
+            if not self.config.consumer.at_most_once:
+                raise
+            raise HandlerFailed(error, [call.stand_in]) from error  # the message would not come again
 
     def _send_pipeline(self) -> Commands[None]:
         """Sends the writes that pipelined handlers have left, and waits for their results."""
@@ -449,16 +468,9 @@ class HandlerTransaction(ABC):
                 raise NotBegun
             part = part[:1]  # a failure counts as a success would, or a slow handler's attempts might never run out
         suspect = self._suspect = self.config.suspects.get(head.name)
-        if suspect is not None:
-            self._count_crashes(head, suspect)
         self._reset_transaction_state(part)
         try:
-            if self.config.consumer.commands:
-                expire(self.config, part)
-            if any(d.decoded is DecodeResult.RUN and d.failure is None for d in part):
-                yield from self._execute_bookkeeping(
-                    self._write_start_marker(part) if suspect is None else self._isolate_crash_suspect(part, suspect)
-                )
+            yield from self._prepare_runs(part, suspect)
             if head.effects and head.failure is None:
                 yield from self._call_effects_handler(head)
             else:
@@ -499,6 +511,22 @@ class HandlerTransaction(ABC):
             if head.outcome is not None:
                 yield from self._execute_bookkeeping(self._delete_start_marker())  # a duplicate's COMMIT leaves it
                 yield from self._execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
+
+    def _prepare_runs(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
+        """Decides what the transaction will call, and commits what must be known if that kills the process."""
+        head = part[0]
+        if suspect is not None:
+            yield from self._execute_bookkeeping(resume_on_dead(self.config, head, suspect))
+            self._count_crashes(head, suspect)
+        if self.config.consumer.commands:
+            expire(self.config, part)
+        on_dead = self._on_dead = head.on_dead
+        if any(_may_call_user_code(delivery) for delivery in part):
+            yield from self._execute_bookkeeping(
+                self._write_start_marker(part) if suspect is None else self._isolate_crash_suspect(part, suspect)
+            )
+        if on_dead is not None:
+            yield from self._execute_bookkeeping(on_dead.save_cause(suspect))
 
     def _fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
         """With ``at_most_once``, a run that has begun and was not committed counts as failed, whatever has undone it."""
@@ -554,6 +582,9 @@ class HandlerTransaction(ABC):
             self._count_failed_attempt(delivery, error)
 
     def _count_failed_attempt(self, delivery: Delivery, error: BaseException) -> None:
+        if delivery.on_dead is not None:  # the dead letter stays as it is
+            delivery.on_dead.fail(error)
+            return
         judged = partial(
             judge,
             self.config.retry_of(delivery.handler),
@@ -571,6 +602,7 @@ class HandlerTransaction(ABC):
         if failure.fate == "dead" and sentry.active() is not None:
             delivery.error = error
         delivery.charge(failure)
+        plan_on_dead(self.config, delivery, error)
 
     def _count_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:
         """Charges a message with the deaths of this process while it ran alone. After too many it is dead without another
@@ -587,6 +619,7 @@ class HandlerTransaction(ABC):
         )
         if failure is not None:
             delivery.charge(failure)
+            plan_on_dead(self.config, delivery)
 
     def _handle_lock_conflict(self, part: Sequence[Delivery], contended: Contended) -> Commands[None]:
         """Prepares another try in smaller transactions. Counts a failed run only after ``CONTENTIONS_MAX`` tries, and
@@ -600,7 +633,7 @@ class HandlerTransaction(ABC):
             return
         head.contentions += 1
         if head.contentions > CONTENTIONS_MAX:
-            if contended.early or head.failure is not None or head.decoded is not DecodeResult.RUN:
+            if contended.early or not _may_call_user_code(head):
                 head.contentions = 0
                 raise StoreUnavailable(f"every try of the transaction met a lock: {describe_error(error)}") from error
             head.contentions = 0
@@ -610,7 +643,7 @@ class HandlerTransaction(ABC):
     def _handle_unattributed_failure(self, part: Sequence[Delivery], error: BaseException) -> None:
         if len(part) > 1:
             self._messages_max = 1
-        elif part[0].failure is None and part[0].decoded is DecodeResult.RUN:
+        elif _may_call_user_code(part[0]):
             self._count_attempt_unless_excused(part[0], error)
         else:
             raise StoreUnavailable(f"the outcome of a message cannot be stored: {describe_error(error)}") from error
@@ -636,6 +669,13 @@ class HandlerTransaction(ABC):
             if fault_of(error) is StoreFault.CONTENTION:
                 raise Contended(error, early=True) from error
             raise StoreUnavailable(f"the inbox cannot be used: {describe_error(error)}") from error
+
+
+def _may_call_user_code(delivery: Delivery) -> bool:
+    """Returns whether the message's next transaction may call its handler, or its ``on_dead`` function."""
+    if delivery.failure is None:
+        return delivery.decoded is DecodeResult.RUN
+    return delivery.on_dead is not None and delivery.on_dead.is_due
 
 
 def _pause_before_run(seconds: float) -> Commands[None]:

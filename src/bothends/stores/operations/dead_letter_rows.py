@@ -267,7 +267,8 @@ def headers_unless_started(admin: AdminSteps, letter_id: int) -> Steps[tuple[Hea
     found = yield admin.sql(
         """select headers, {at:moment} from {s}.dead_letters d, (select {now} as moment) clock
            where d.id = :id and not exists (select 1 from {s}.effects e where e.consumer = d.consumer
-               and e.message_id = d.message_id and e.source = d.source and not (e.name = '(deadline)' and e.key = 'missed'))""",
+               and e.message_id = d.message_id and e.source = d.source and e.name <> '(on_dead)'
+               and not (e.name = '(deadline)' and e.key = 'missed'))""",
         id=letter_id,
     )
     return next(((unpack_headers(bytes(headers)), now) for headers, now in found.rows), None)

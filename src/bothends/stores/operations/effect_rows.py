@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Literal, NamedTuple
 
 from bothends.stores.dialect import AdminSteps
+from bothends.stores.on_dead import ON_DEAD
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.queries import named
 from bothends.stores.steps import Steps
@@ -13,6 +14,7 @@ __all__ = ["OF_MESSAGE", "EffectState", "decide", "details", "states"]
 
 OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 """Selects the outside calls, or the dead letters, of one message. Its parameters are the fields of an ``InboxKey``."""
+_CALLS = f"{OF_MESSAGE} and name <> '{ON_DEAD}'"
 
 
 class EffectState(NamedTuple):
@@ -27,7 +29,7 @@ class EffectState(NamedTuple):
 def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[EffectState]]:
     """Returns the states of a message's outside calls. ``lock`` locks their rows until the transaction ends."""
     found = yield admin.sql(
-        f"select name, state, decided_by from {{s}}.effects where {OF_MESSAGE} {'{lock}' if lock else ''}", **message._asdict()
+        f"select name, state, decided_by from {{s}}.effects where {_CALLS} {'{lock}' if lock else ''}", **message._asdict()
     )
     return [EffectState(*row) for row in found.rows]
 
@@ -35,7 +37,7 @@ def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[Ef
 def details(admin: AdminSteps, message: InboxKey) -> Steps[list[dict[str, Any]]]:
     """Returns at most 100 outside calls of a message, by name."""
     found = yield admin.sql(
-        f"select name, state, key, error, runs, decided_by from {{s}}.effects where {OF_MESSAGE} order by name limit 100",
+        f"select name, state, key, error, runs, decided_by from {{s}}.effects where {_CALLS} order by name limit 100",
         **message._asdict(),
     )
     return named(found, "name state key error runs decided_by")

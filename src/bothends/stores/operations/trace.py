@@ -9,6 +9,7 @@ from bothends.core.message_names import TASK_TYPE
 from bothends.stores.common.parked_messages import KEY
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.message_names import name_in, of_task
+from bothends.stores.on_dead import ON_DEAD
 from bothends.stores.operations.queries import SCAN_MAX, listed
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
@@ -163,7 +164,8 @@ def dead_letter_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[Dead
 
 def effect_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[EffectTrace]]:
     found = yield texts.sql(
-        f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects where message_id {_OF_ONE_EVENT}",
+        f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects where message_id {_OF_ONE_EVENT} "
+        f"and name <> '{ON_DEAD}'",
         consumer=consumer,
         id=id,
     )

@@ -1,0 +1,38 @@
+"""Gives the context of an ``on_dead`` function its transaction, and ids of its own for the events that it emits."""
+
+from __future__ import annotations
+
+from typing import Any, NoReturn
+
+from bothends.errors import EffectNotAllowed
+from bothends.handling.running.handler_scope import HandlerScope
+from bothends.handling.transactions.delivery import Delivery
+
+__all__ = ["OnDeadScope"]
+
+
+class OnDeadScope(HandlerScope):
+    """The scope of an ``on_dead`` function."""
+
+    def _add_emitted_event(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> str:
+        """Counts down from -1. A handler counts up from 0, so a redrive that succeeds derives none of these ids."""
+        return super()._add_emitted_event(delivery, -1 - ordinal, event, arguments)
+
+    def begin(self) -> NoReturn:
+        raise _build_open_transaction_error("begin()")
+
+    def reading(self) -> NoReturn:
+        raise _build_open_transaction_error("reading()")
+
+    def once(self, name: str, *_: object, **__: object) -> NoReturn:
+        raise _build_open_transaction_error(f"once({name!r})")
+
+    def reply(self, answer: object) -> NoReturn:
+        raise EffectNotAllowed("ctx.reply in an on_dead function: the caller of a dead command gets its failure; use ctx.emit")
+
+
+def _build_open_transaction_error(what: str) -> EffectNotAllowed:
+    return EffectNotAllowed(
+        f"ctx.{what} in an on_dead function, which runs in the dead letter's transaction: use ctx.session or ctx.connection, "
+        f"and for an outside call emit an event whose handler has effects=True"
+    )

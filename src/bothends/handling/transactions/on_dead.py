@@ -1,0 +1,206 @@
+"""Takes a message from its last failed run to its dead letter, if its consumer has an ``on_dead`` function (ADR 75).
+
+    start marker ─▶ save the cause ─▶ BEGIN ─▶ inbox row ─▶ may it be called? ─▶ function ─▶ dead letter, emit ─▶ COMMIT
+
+The message has that transaction for itself. If the function fails, it is rolled back, and the next one stores the dead letter
+without a call. The cause is saved first because the function may kill the process: the next worker then goes on from there,
+and does not run the handler again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from bothends.core.consuming import Failure, HandlerTimeout, describe_error, traceback_of
+from bothends.core.on_dead import OnDeadReport, find_doubt, has_committed, history_with_report
+from bothends.core.states import Outcome
+from bothends.errors import HandlerEndedTransaction, StoreUnavailable
+from bothends.handling.transactions.commands import Released
+from bothends.handling.transactions.crash_suspects import CrashSuspect
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.pending_writes import PendingWrites
+from bothends.handling.transactions.verdict import Unattributed
+from bothends.service import Handler
+from bothends.service.on_dead import HandlerFailure, count_arguments
+from bothends.stores import on_dead
+from bothends.stores.faults import within
+from bothends.stores.on_dead import CallState
+from bothends.stores.steps import Steps
+from bothends.telemetry import sentry
+
+if TYPE_CHECKING:
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
+
+__all__ = ["CRASHES_MAX", "OnDeadCall", "note_unanswered_commit", "plan_on_dead", "resume_on_dead"]
+
+CRASHES_MAX = 5
+"""Deaths of the process after which a function is given up, if the consumer has ``Retry(crashes=None)``."""
+_ENDED = "the handler has ended its transaction, so some of its writes may be committed"
+_UNANSWERED = "a COMMIT of its handler got no answer"
+_BARRED = "an earlier dead letter of the message has left open whether it was handled"
+
+
+class _SavedCause(msgspec.Struct):
+    """What outlasts a crash in the function."""
+
+    failure: Failure
+    stage: str
+    """Tells this death of the message from earlier and later ones."""
+    crashes: int
+    """The suspect's crashes before the first call."""
+
+
+class OnDeadCall:
+    """The call that a dead letter is owed. Only the thread that has the message uses it."""
+
+    def __init__(self, config: ConsumerConfig, delivery: Delivery, function: Handler, doubt: str | None) -> None:
+        assert delivery.failure is not None
+        self._config = config
+        self._delivery = delivery
+        self._failure = delivery.failure
+        self._doubt = doubt
+        """Why the handler's transaction may have been committed."""
+        self._is_saved = False
+        self._failed: OnDeadReport | None = None
+        self.report: OnDeadReport | None = None
+        """What the latest transaction has stored with the dead letter. None if the message was no dead letter in it."""
+        self.error: BaseException | None = None
+        """What the function has raised. Saved only for Sentry, since it refers to the function's frames."""
+        self._function = function
+        self.stand_in = _build_stand_in(delivery, function, self._failure.attempts)
+        """The message as a runner gets it, with the function as its handler."""
+        self.stand_in.on_dead = self
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the next transaction may call the function."""
+        return self._doubt is None and self._failed is None
+
+    def bind_failure(self) -> Handler:
+        """Returns the function as a handler of ``(event, ctx)``."""
+        function = self._function.function
+        failure = HandlerFailure(self._failure.reason, self._failure.error, self._failure.attempts)
+        count = count_arguments(function)
+        return replace(self._function, function=lambda event, ctx: function(*(event, ctx, failure)[:count]))
+
+    def save_cause(self, suspect: CrashSuspect | None) -> Steps[None]:
+        """Alone. Stores the cause, once."""
+        if self.is_due and not self._is_saved:
+            cause = _SavedCause(self._failure, _describe_stage(self._delivery), 0 if suspect is None else suspect.crashes)
+            config = self._config
+            yield from on_dead.write_due(config.store.admin, config.number, self._delivery.name, msgspec.json.encode(cause))
+            self._is_saved = True
+
+    def resume(self, crashes: int) -> None:
+        """Goes on after ``crashes`` deaths of a process that ran the function alone."""
+        self._is_saved = True
+        if crashes >= (self._config.retry.crashes or CRASHES_MAX):
+            self._failed = {"state": "failed", "error": f"the process died {crashes} times while it ran this function alone"}
+
+    def fail(self, error: BaseException) -> None:
+        """Gives the function up. Its transaction is rolled back."""
+        hide = self._delivery.hide
+        self._failed = {"state": "failed", "error": describe_error(error, hide), "traceback": traceback_of(error, hide)}
+        if sentry.active() is not None:
+            self.error = error
+
+    def claim(self, writes: PendingWrites) -> Steps[bool]:
+        """Inside. Returns whether the function must be called now. Records the answer, in the database and in the history of
+        the pending dead letter; both count only if the transaction is committed."""
+        self.report = None
+        dying = [(dead, stored.fingerprint) for _, dead, stored in writes.stored] == [(True, self._failure.fingerprint)]
+        if not dying:  # it has turned out to be a duplicate, or its key waits
+            yield from on_dead.withdraw(self._config.store.admin, self._config.number, self._delivery.name)
+            return False
+        report = self.report = yield from self._decide()
+        [(delivery, _, stored)] = writes.stored
+        writes.stored = [(delivery, True, stored._replace(history=history_with_report(stored.history, report)))]
+        return report["state"] == "done"
+
+    def _decide(self) -> Steps[OnDeadReport]:
+        row = self._config.store.admin, self._config.number, self._delivery.name
+        state = yield from on_dead.lock(*row)
+        if state is CallState.DONE and self.stand_in.may_be_committed and self._delivery.stored is not None:
+            raise Released("its COMMIT without an answer has landed, so its key must be read anew")
+        if state is CallState.DONE or has_committed(self._failure.history):  # without an inbox the row may be purged first
+            yield from on_dead.close(*row, CallState.DONE)
+            return {"state": "done_before"}
+        precedents = yield from on_dead.read_precedents(*row)
+        if self._doubt is not None or state is CallState.BARRED or precedents.was_maybe_handled:
+            yield from on_dead.close(*row, CallState.BARRED)
+            return {"state": "skipped", "error": self._doubt or _BARRED}
+        doubt = find_doubt(self._failure.reason, precedents.calls)
+        if self._failed is None and doubt is None:
+            yield from on_dead.close(*row, CallState.DONE)
+            return {"state": "done"}
+        yield from on_dead.withdraw(*row)
+        return self._failed or {"state": "skipped", "error": doubt or ""}
+
+
+def plan_on_dead(config: ConsumerConfig, delivery: Delivery, error: BaseException | None = None) -> None:
+    """Gives a message that was just charged with its last failure its call, if its type has a function. ``error`` is what the
+    handler has raised. No other dead letter gets a call."""
+    function = _find_function(config, delivery)
+    if function is None or delivery.failure is None or delivery.failure.fate != "dead":
+        return
+    doubt = _UNANSWERED if delivery.may_be_committed else None
+    if error is not None and any(isinstance(one, HandlerEndedTransaction) for one in within(error)):
+        doubt = _ENDED
+    delivery.contentions = 0  # the function has tries and an excuse of its own
+    delivery.timeout_excused = False
+    delivery.on_dead = OnDeadCall(config, delivery, function, doubt)
+
+
+def resume_on_dead(config: ConsumerConfig, delivery: Delivery, suspect: CrashSuspect) -> Steps[None]:
+    """Alone. Charges a crash suspect with its saved cause, if the process has died between that and its dead letter."""
+    if delivery.failure is not None or delivery.event is None or _find_function(config, delivery) is None:
+        return
+    if (saved := (yield from on_dead.read_due(config.store.admin, config.number, delivery.name))) is None:
+        return
+    cause = msgspec.json.decode(saved, type=_SavedCause)
+    if cause.stage == _describe_stage(delivery):
+        delivery.charge(cause.failure)
+        plan_on_dead(config, delivery)
+        assert delivery.on_dead is not None
+        delivery.on_dead.resume(suspect.crashes - cause.crashes)
+
+
+def note_unanswered_commit(config: ConsumerConfig, runs: Iterable[Sequence[Delivery]], verdict: BaseException) -> None:
+    """Marks the messages of these runs if their COMMIT, which has ended with ``verdict``, may have landed. After an outage a
+    handler runs again only if the inbox shows that it has not, so that leaves no doubt."""
+    consumer = config.consumer
+    was_given_up = isinstance(verdict, Unattributed) and isinstance(verdict.error, HandlerTimeout)
+    if was_given_up or isinstance(verdict, StoreUnavailable):
+        for delivery in (one for run in runs for one in run):
+            if was_given_up or consumer.at_most_once or not consumer.inbox or delivery.on_dead is not None:
+                delivery.may_be_committed = True
+
+
+def _find_function(config: ConsumerConfig, delivery: Delivery) -> Handler | None:
+    return None if delivery.message is None else config.consumer.on_dead_handlers.get(delivery.message.type)
+
+
+def _describe_stage(delivery: Delivery) -> str:
+    stored = delivery.stored
+    return delivery.hash.hex() + ("" if stored is None else f" {stored.position} {stored.redrives} {stored.attempts}")
+
+
+def _build_stand_in(delivery: Delivery, function: Handler, attempts: int) -> Delivery:
+    """Returns a copy of the message for the function's run, which must not change what is stored and reported about the
+    handler's. It counts as begun, so that its event is decoded anew, and as dead, so that it is never missed as unsettled."""
+    stand_in = msgspec.structs.replace(
+        delivery,
+        handler=function,
+        event=object(),
+        begun=True,
+        outcome=Outcome.DEAD,
+        attempts=max(attempts - 1, 0),
+        scopes=None,
+        error=None,
+    )
+    stand_in.name = delivery.name
+    return stand_in

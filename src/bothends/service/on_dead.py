@@ -1,0 +1,102 @@
+"""Declares the function that runs in the transaction of a dead letter."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+from bothends.errors import ConfigError
+from bothends.events import describe
+from bothends.service.handlers import Handler, is_async_handler, name_of, refuse_uncallable
+
+__all__ = ["HandlerFailure", "build_on_dead_decorator", "count_arguments"]
+
+F = TypeVar("F", bound=Callable[..., object])
+
+_ARGUMENTS_MAX = 3
+
+
+@dataclass(frozen=True, slots=True)
+class HandlerFailure:
+    """Why a message has become a dead letter: the third argument of an ``on_dead`` function.
+
+    ``reason`` is the dead letter's code, such as ``handler_error`` or the one given to ``Permanent``. ``error`` is the last
+    exception in one line, after ``redact=``. ``attempts`` is the number of failed runs; crashes are not among them.
+    """
+
+    reason: str
+    error: str = ""
+    attempts: int = 1
+
+
+class _Declares(Protocol):
+    """The attributes of a ``Consumer`` that the declaration uses."""
+
+    short_name: str
+    handlers: dict[str, Handler]
+    on_dead_handlers: dict[str, Handler]
+
+    @property
+    def name(self) -> str: ...
+
+
+def build_on_dead_decorator(consumer: _Declares, event: object) -> Callable[[F], F]:
+    """Returns the decorator of ``Consumer.on_dead``."""
+    if not isinstance(event, type):
+        named = getattr(event, "__qualname__", repr(event))
+        raise ConfigError(f"{named}: consumer.on_dead takes the event's class; write @{consumer.short_name}.on_dead(TheEvent)")
+
+    def register(function: F) -> F:
+        handler = _find_handler(consumer, event)
+        called = name_of(function)
+        parameters = _list_positional_parameters(function)
+        required = [one for one in inspect.signature(function).parameters.values() if _is_required(one)]
+        if not parameters or any(one not in parameters[:_ARGUMENTS_MAX] for one in required):
+            raise ConfigError(f"{called}: an on_dead function takes (event), (event, ctx) or (event, ctx, failure)")
+        refuse_uncallable(function, parameters, batch=False)
+        if is_async_handler(function, parameters) != handler.is_async:
+            raise ConfigError(
+                f"{called} must be {'async def' if handler.is_async else 'a plain function'}, as the handlers of consumer "
+                f"{consumer.name} are"
+            )
+        consumer.on_dead_handlers[handler.event.type] = Handler(
+            handler.event, function, is_async=handler.is_async, takes_context=True, effects=False
+        )
+        return function
+
+    return register
+
+
+def count_arguments(function: Callable[..., object]) -> int:
+    """Returns how many of the event, the context and the failure a function takes."""
+    return min(len(_list_positional_parameters(function)), _ARGUMENTS_MAX)
+
+
+def _find_handler(consumer: _Declares, event: type) -> Handler:
+    """Returns the handler to which a function for ``event`` belongs. Raises ConfigError if there is none, or it has one."""
+    type_ = describe(event).type
+    handler = consumer.handlers.get(type_)
+    if handler is None:
+        raise ConfigError(
+            f"consumer {consumer.name} has no handler for {type_!r}, so its on_dead function would never run; declare "
+            f"@{consumer.short_name}.handle({event.__qualname__}) before it"
+        )
+    if handler.event.cls is not event:
+        raise ConfigError(
+            f"consumer {consumer.name} handles {type_!r} as {handler.event.cls.__qualname__}, not as {event.__qualname__}; "
+            f"give on_dead the handler's class"
+        )
+    if type_ in consumer.on_dead_handlers:
+        raise ConfigError(f"consumer {consumer.name} has two on_dead functions for {type_!r}; let one call the other")
+    return handler
+
+
+def _list_positional_parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
+    parameters = inspect.signature(function).parameters.values()
+    return [one for one in parameters if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
+
+
+def _is_required(parameter: inspect.Parameter) -> bool:
+    return parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
