@@ -8,6 +8,7 @@ import sys
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -125,6 +126,7 @@ def run_every_command(
             _resend(tour)
             _mend_dead_letters(tour)
             _mend_keys(tour)
+            _steer(tour)
         _serve(tour)
         _clear_up(tour)
         _try_out(tour)
@@ -218,6 +220,8 @@ def _fill(tour: _Tour, url: str) -> None:
             db.execute("begin immediate")
         for event in events:
             service.outbox.add(db, event, id=f"id-{event.order}")
+        for key in ("hastened", "cancelled"):
+            service.outbox.add(db, placed(key, "a"), id=f"id-{key}", delay=timedelta(days=1))
         db.commit()
     tour.handled("good")
     tour.until(lambda: len(tour("dead list")) == 4 and len(tour("keys list")) == 7)
@@ -299,6 +303,14 @@ def _mend_keys(tour: _Tour) -> None:
     tour.handled("replaced")
     assert tour("keys advance", "gap", "--to", 1, *stock, "--yes")["to"] == 1
     tour.handled("gap")
+
+
+def _steer(tour: _Tour) -> None:
+    assert [row["key"] for row in tour("scheduled list")["scheduled"]] == ["hastened", "cancelled"]
+    assert "cancelled" in tour("scheduled show", "id-cancelled")["body"]
+    assert tour("scheduled cancel", "id-cancelled", "--yes")["outcome"] == "cancelled"
+    assert tour("scheduled run", "id-hastened", "--yes")["outcome"] == "due_now"
+    tour.handled("hastened")
 
 
 def _serve(tour: _Tour) -> None:

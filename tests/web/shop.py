@@ -54,6 +54,8 @@ TABLES = (
     "parked",
     "blocked_keys",
     "held",
+    "delayed",
+    "timers",
     "consumers",
     "redrive_jobs",
     "dead_holds",
@@ -105,13 +107,14 @@ class Shop:
             "then": "redrive",
             "consumers": [STOCK],
             "event_ids": ["lost1"],
+            "event_id": "later1",
         }
         self.of_resend = {"until": "1s", "seen": f"0.{time.time() * 1000:.0f}"}
         """These names mean something else on other routes."""
 
     def trouble(self) -> None:
         """Dead letters 1 (holds k1) and 2 of one cause, 3 of job 1, 4 with an unknown outcome; k5 retries; a refused event;
-        a lost one."""
+        a lost one; two delayed ones."""
         shelf = self.shelf
         self.letter("m1", b"k1", age_s=7300)
         self.letter("m2", b"k2", age_s=300)
@@ -132,6 +135,22 @@ class Shop:
         shelf.run(redrive_jobs.start(shelf.admin, Filter(ids=[3]), Actor("bob")))
         self.values["seen"] = shelf.run(dead_letters.seen_now(shelf.admin))
         self.loss("lost1")
+        self.delayed(-1, "later1", b"k1")
+        self.delayed(-2, "later2", b"k9")
+
+    def delayed(self, seq: int, id_: str, key: bytes | None, *, source: str = "inventory", due_in_s: float = 86_400) -> None:
+        self.shelf.sql(
+            "insert into {s}.delayed (seq, lane, id, source, type, topic, key, body, time, version, headers, deliver_at) "
+            "values (:seq, 0, :id, :source, 'order.created', 'orders.events', :key, :body, '2026-01-01T00:00:00Z', 1, "
+            ":headers, {in:due})",
+            seq=seq,
+            id=id_,
+            source=source,
+            key=key,
+            body=BODY,
+            headers=pack_headers([("email", b"eve@example.com")]),
+            due=due_in_s,
+        )
 
     def loss(self, *ids: str) -> None:
         """The service has kept these events of the key k1, and its consumer has found that they never came."""
@@ -215,6 +234,7 @@ class Shop:
             "blocked_keys set topic = :t, key = :b where state = 'held'",
             "consumers set owner = :t, name = name || :t",
             "held set id = :t, type = :t, topic = :t, key = :b, error = :t",
+            "delayed set id = :t, type = :t, topic = :t, key = :b, body = :body, headers = :headers where seq = -1",
             "relays set name = :t, detail = :t",
             "audit set by = :t, reason = :t, target = :t",
             "redrive_jobs set by = :t, reason = :t",
@@ -231,7 +251,7 @@ class Shop:
                 pages=json.dumps([[0, {EVIL: [EVIL]}]]).encode(),
             )
         self.run(EVIL, Call(EVIL, EVIL, EVIL, EVIL.encode(), 2), worker=EVIL)
-        self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_ids": ["lost1", EVIL]}
+        self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_id": EVIL, "event_ids": ["lost1", EVIL]}
 
     def client(self, token: str | None = OPERATOR) -> TestClient:
         headers = {"sec-fetch-site": "same-origin"} | ({"authorization": f"Bearer {token}"} if token else {})

@@ -64,6 +64,8 @@ def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: S
     shop.values |= {"version": client.get(shown).json()["version"], "until": str(date.today() + timedelta(5))}
     if "/missing/" in route.path:
         shop.values["version"] = client.get("/api/missing").json()["consumers"][0]["version"]
+    if "/scheduled/" in route.path:
+        shop.values["version"] = client.get("/api/scheduled?key=k1").json()["scheduled"][0]["version"]
     acts = shop.acts()
     first = as_documented(route, shop.send(client, route))
     assert (first["changed"], len(shop.acts()) > len(acts)) == (True, True)
@@ -217,6 +219,8 @@ def test_lists_come_in_pages(shop: Shop) -> None:
 def test_messages_of_another_application_in_the_database_are_out_of_reach(shop: Shop) -> None:
     number = shop.letter("secret", b"k1", consumer="payroll.wages")
     shop.values |= {"id": number, "ids": [number], "consumer": "payroll.wages", "q": "secret", "event_ids": ["secret"]}
+    shop.delayed(-3, "secret", b"k1", source="payroll")
+    shop.values["event_id"] = "secret"
     before = shop.tables()
     for route in ROUTES:
         assert "eve@" not in shop.send(shop.client(), route).text, route.path
@@ -236,7 +240,7 @@ def test_pages_of_an_application_that_has_never_run(new_shop: Shop) -> None:
 def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://me:hunter2@{nobody}/shop")
     client = shop.client()
-    for path in ("/", "/running", "/causes", "/keys", "/consumers", "/outbox", "/missing", "/audit", "/settings"):
+    for path in ("/", "/running", "/scheduled", "/causes", "/keys", "/consumers", "/outbox", "/missing", "/audit", "/settings"):
         text = client.get(path).text
         assert "cannot be read" in text
         assert not re.search('All is well|class="empty"|hunter2', text)

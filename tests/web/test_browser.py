@@ -195,7 +195,11 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         page.get_by_text("Pause…").click()
         press(page, "Pause", "Now", "Resume", "Outbox", "Retry now")
         act_on_missing_events(page)
-        press(page, "Sign out")
+        press(page, "Scheduled")
+        page.get_by_text("Cancel…").first.click()
+        press(page, "Cancel it", "order.created")
+        page.get_by_text("Run now…").click()
+        press(page, "Run now", "Sign out")
         expect(page.get_by_role("heading")).to_have_text("Sign in")
     for route in (route for route in ROUTES if (route.method, route.format) == ("POST", "html")):
         assert any(map(compile_path(route.path)[0].match, posted)), f"no test presses the button of {route.path}"
@@ -218,6 +222,8 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         "outbox resend",
         "outbox resend",
         "missing dismiss",
+        "scheduled cancel",
+        "scheduled run",
     ]
     assert shop.shelf.one("select body from {s}.parked where id = 'm3'") == '{"order_id":"k","sku":"ü"}'.encode()
 

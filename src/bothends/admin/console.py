@@ -164,6 +164,10 @@ class Console:
         """Returns each distinct database of the application, or of one service."""
         return list(dict.fromkeys(self.database(one) for one in self.app.chosen(service)))
 
+    def sources(self, database: Database, service: str | None = None) -> list[str]:
+        """Returns the sources of the application's services that use ``database``."""
+        return sorted({one.source for one in self._services_of(database, service)})
+
     def prefix(self, service: Service) -> str:
         """Returns the text with which the full names of the service's consumers begin."""
         return f"{self.app.settings[service.name].group_prefix}{service.name}."

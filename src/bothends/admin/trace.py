@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from bothends.admin.console import Console, Database
 from bothends.admin.running import traced
+from bothends.admin.steering import fate
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
 from bothends.core.display import shown
@@ -48,6 +49,7 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     found: list[dict[str, Any]] = []
     for place, table in _IN_OUTBOX.items():
         found += yield from _find_added(admin, table, [event_id], {"where": place})
+    found += yield from fate(admin, event_id)
     consumers = sorted((yield from recorded(admin.table)), key=lambda one: one.name)[:_CONSUMERS_MAX]
     for consumer in consumers:
         found += yield from _find_at_consumer(admin, consumer, event_id)

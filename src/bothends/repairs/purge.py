@@ -28,7 +28,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.operations import purge_rows
+from bothends.stores.operations import purge_rows, scheduled_changes
 from bothends.stores.received_manifests import unsettled_s
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
@@ -130,6 +130,7 @@ def purge(
     _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
+    _batches(connection, admin, "", Purged(), keep_going, partial(scheduled_changes.delete_withdrawn, admin))
     stored = in_transaction(connection, partial(record, admin, retentions))
     own = stored[settings.service]
     every = list(stored.values())

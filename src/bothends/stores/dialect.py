@@ -62,6 +62,8 @@ class SqlTexts(ABC):
     - ``{unix}``: the database's clock in Unix seconds
     - ``{at:column}``, ``{age:column}``, ``{earlier:column}``: a time as RFC 3339 text, its age in seconds, and the time less
       ``:by`` seconds
+    - ``{time:param}``, ``{unixof:column}``: Unix seconds as a time, and a time as Unix seconds
+    - ``{epoch:number}``: the time of a number of Unix seconds that is part of the text
     - ``{leaseclock}``, ``{lease:param}``, ``{seconds}``: the clock of leases, which may be another one; its time plus so many
       seconds; its time as a number. These need ``lease_clock()`` among the parameters
     - ``{left:column}``: the seconds until a time of that clock, with the same need
@@ -196,6 +198,12 @@ class AdminSteps(SqlTexts):
     @abstractmethod
     def backlog(self) -> Sql:
         """Returns a statement for about how many events wait: one row with one value, cheap however many there are."""
+
+    def unread_events(self, indexed: str = "") -> str:
+        """Returns the text of a table: the rows of the outbox that no relay has recorded as published, held or delayed. It may
+        leave out those behind the first ``:scan_max``. ``indexed`` is a condition that an index answers, and lifts that limit.
+        Without ``Dialect.keeps_published`` it is the outbox."""
+        return "{s}.outbox"
 
     def free_outbox(self) -> Steps[list[str]]:
         """Alone. Removes published events by their age, as relays do, and returns the names of the tables that it has emptied.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, TypedDict
 
+from bothends.admin.scheduled import Page, Scheduled
 from bothends.admin.status_types import (
     BaseStatus,
     ConsumerStatus,
@@ -168,6 +169,15 @@ class Message(TypedDict):
     life: Rows
     body: Body | None
     events: Rows
+
+
+class ScheduledPage(Page):
+    away: list[str]
+
+
+class ScheduledDetails(Scheduled):
+    body: Body
+    headers: list[list[str]]
 
 
 class Keys(TypedDict):

@@ -29,6 +29,7 @@ Key = Annotated[str, Meta(max_length=10_000, description="Text, or base64:... fo
 Limit = Annotated[int, Meta(ge=1, le=IDS_MAX)]
 Version = Annotated[Text, Meta(description="The `version` that you saw. If it has changed since, nothing is done.")]
 Time = Annotated[Name, Meta(description="A time with its zone, or a duration before now such as 2h.")]
+DueTime = Annotated[Name, Meta(description="A time with its zone, or a duration from now such as 2h.")]
 Body = Annotated[str, Meta(description="The new body. Leave `[redacted N]` as it is, to keep the hidden value.")]
 
 
@@ -76,6 +77,27 @@ class AuditPage(Input):
     service: Name | None = None
     before: Annotated[Number, Meta(description="`next` of the page before.")] | None = None
     limit: Limit = 200
+
+
+class ScheduledPage(Input):
+    since: DueTime | None = None
+    until: DueTime | None = None
+    key: Key | None = None
+    name: Annotated[Name, Meta(description="A type of event, a task or a timer.")] | None = None
+    after: Annotated[str, Meta(max_length=10_000, description="`next` of the page before.")] | None = None
+    limit: Limit = 50
+
+
+class OneScheduled(Input):
+    service: Name
+    event_id: Annotated[Name, Meta(description="The `id` of the event. Give this, or `timer`, or both.")] | None = None
+    timer: Annotated[Name, Meta(description="The name of the timer.")] | None = None
+    source: Name | None = None
+    version: Version = ""
+
+
+class ScheduledAct(OneScheduled):
+    reason: Reason = ""
 
 
 class ConsumerAct(OneConsumer):

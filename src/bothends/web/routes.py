@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 import msgspec
 
 from bothends import __version__
-from bothends.web import acts, answers, inputs, views
+from bothends.web import acts, answers, inputs, scheduled, views
 from bothends.web.backend import Visit
 
 __all__ = ["ROUTES", "Route", "openapi"]
@@ -71,6 +71,11 @@ ROUTES = [
     *_act("/jobs/{service}/{id}/cancel", acts.cancel_job),
     *_view("/message", views.message, "message", answers.Message),
     *_view("/running", views.running, "running", answers.Running),
+    Route("GET", "/scheduled", scheduled.scheduled_form, "html", "scheduled"),
+    Route("GET", "/api/scheduled", scheduled.scheduled, "json", answer=answers.ScheduledPage),
+    *_view("/scheduled/event", scheduled.scheduled_event, "scheduled_event", answers.ScheduledDetails),
+    *_act("/scheduled/cancel", scheduled.cancel_scheduled),
+    *_act("/scheduled/run", scheduled.run_scheduled),
     *_view("/keys", views.keys, "keys", answers.Keys),
     *_view("/key", views.key, "key", answers.Key),
     *_act("/key/retry", acts.retry_key),

@@ -158,7 +158,7 @@ def letter(visit: Visit, asked: inputs.Numbered) -> Data:
         "version": letter_version(found),
         "body": body_of(body and redactor.body(body)),
         "editable": editable(redactor, body),
-        "headers": _headers(found["headers"]),
+        "headers": cut_headers(found["headers"]),
         "overtaken": bool(parts.overtaken),
         "unsure": bool(parts.unsure),
         "expired": bool(database.ask(expired_requests(visit.console, admin, waiting))),
@@ -171,7 +171,7 @@ def letter_version(letter: Data) -> str:
     return f"{letter['state']}.{letter['redrives']}.{letter['edited_hash'] or ''}"
 
 
-def _headers(headers: list[list[str]]) -> list[list[str]]:
+def cut_headers(headers: list[list[str]]) -> list[list[str]]:
     return [
         [text if len(text) <= _HEADER_MAX else f"{text[:_HEADER_MAX]}…" for text in pair] for pair in headers[:_HEADERS_MAX]
     ]
@@ -218,7 +218,7 @@ def message(visit: Visit, asked: inputs.Search) -> Data:
     return {
         "life": life,
         "body": stored and body_of(stored["body"]),
-        "headers": _headers(stored["headers"]) if stored else [],
+        "headers": cut_headers(stored["headers"]) if stored else [],
         "events": [one._asdict() for one in events[-_EVENTS_MAX:]],
         "notes": notes,
     }

@@ -49,6 +49,8 @@ _RUNS = """
     select id, 'w', 0, true, messages, call, now() - interval '2 s' from bothends.consumers, (values
         ('[["shop", "a"]]', '["shop", "a", "order.placed", "a", 1, 1, 0]'), ('[["shop", "b"], ["shop", "c"]]', '')
     ) given (messages, call) where name = 'shop.stock'"""
+_TIMER = """insert into bothends.timers (source, name, due_at, latest_at, error, id, type, topic, key, time, version)
+    values ('shop', 'remind', now() + interval '1 h', now() + interval '2 h', 'no', 'reminder', 't', 't', 'k', '', 1)"""
 
 
 def told() -> Surface:
@@ -70,6 +72,8 @@ def told() -> Surface:
     if found.has("missing list"):
         _losing(found)
     _repairing(found, letters)
+    if found.has("scheduled list"):
+        _steering(found)
     if found.has("web"):
         with _dashboard(found) as ask:
             ask("/api/audit", "after repairs")
@@ -297,6 +301,21 @@ def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
         ask("/api/consumer/pause", post={"consumer": "shop.stock"})  # every act answers with the same fields
     with _started("web", "--port", "0") as output:
         found.note("bothends web", _line(output))
+
+
+def _steering(found: Documents) -> None:
+    with psycopg.connect(os.environ["SHOP_DATABASE"]) as connection:
+        shop.shop.outbox.add(connection, shop.Noted("soon"), id="soon", delay=timedelta(days=1), headers=[("a", b"b")])
+        connection.execute(_TIMER)
+    found.command("scheduled list --limit 1")
+    found.command("scheduled show soon")
+    found.command("scheduled show --timer remind")
+    with _dashboard(found) as ask:
+        ask("/api/scheduled")
+        ask("/api/scheduled/event?service=shop&event_id=soon")
+    found.command("scheduled run soon")
+    found.command("scheduled cancel --timer remind")
+    found.command("trace reminder")
 
 
 def _running(found: Documents) -> None:

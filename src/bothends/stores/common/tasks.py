@@ -23,9 +23,11 @@ __all__ = [
     "add",
     "begin",
     "cancel",
+    "cancelled",
     "check_due",
     "copy_progress",
     "end",
+    "make_due",
     "progress_of",
     "read",
     "row",
@@ -159,6 +161,21 @@ def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
         outcome=progress._replace(status="cancelled", finished_at=at).text(),
     )
     return True
+
+
+def cancelled(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
+    """Returns (source, id) of those of these calls that are cancelled."""
+    found = yield admin.sql(
+        "select source, id from {s}.tasks where id {text:ids} and state = 'cancelled'", ids=admin.values(ids)
+    )
+    return [(source, id) for source, id in found.rows]
+
+
+def make_due(admin: AdminSteps, source: str, id: str) -> Steps[None]:
+    """Inside. Records that a call's event is published now, ahead of its time."""
+    yield admin.change(
+        f"update {{s}}.tasks set due = {{unix}}, check_at = {{unix}} where {_ONE} and state = 'open'", id=id, source=source
+    )
 
 
 def begin(admin: AdminSteps, source: str, id: str) -> Steps[bool]:

@@ -6,6 +6,7 @@ from typing import NamedTuple, TypedDict
 
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import counted
+from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
 __all__ = [
@@ -95,7 +96,7 @@ def held(admin: AdminSteps, count_max: int) -> Steps[list[Held]]:
 def delayed(admin: AdminSteps) -> Steps[tuple[int, int]]:
     """Counts the delayed events that are due, and those that are not."""
     due = yield from counted(admin, "{s}.delayed where deliver_at <= {now} order by deliver_at")
-    later = yield from counted(admin, "{s}.delayed where deliver_at > {now} order by deliver_at")
+    later = yield from counted(admin, f"{{s}}.delayed where deliver_at > {{now}} and {NOT_WITHDRAWN} order by deliver_at")
     return due, later
 
 

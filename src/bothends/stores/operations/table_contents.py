@@ -7,6 +7,7 @@ from typing import Literal
 from bothends.core.capped_counts import at_least
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
+from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
 __all__ = ["RowKind", "count_contents"]
@@ -16,7 +17,7 @@ RowKind = Literal["unpublished", "held", "dead", "delayed", "parked", "dead_lett
 _ROWS: dict[RowKind, str] = {
     "held": "held where state <> 'dead'",
     "dead": "held where state = 'dead'",
-    "delayed": "delayed",
+    "delayed": f"delayed where {NOT_WITHDRAWN}",
     "parked": "parked",
     "dead_letters": "dead_letters where state = 'open'",
     "inbox": "inbox",

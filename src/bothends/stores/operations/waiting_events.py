@@ -5,6 +5,7 @@ from __future__ import annotations
 from bothends.core.capped_counts import at_least
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
+from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
 __all__ = ["count_by_topic"]
@@ -18,7 +19,7 @@ def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:
     found = yield admin.waiting(COUNT_MAX, SCAN_MAX)
     stopped = sum(row[1] for row in found.rows) >= COUNT_MAX or not all(row[3] for row in found.rows)
     counts = {str(row[0]): at_least(int(row[1]), stopped) for row in found.rows}
-    for rows in ("{s}.held where state <> 'dead'", "{s}.delayed"):
+    for rows in ("{s}.held where state <> 'dead'", f"{{s}}.delayed where {NOT_WITHDRAWN}"):
         found = yield admin.sql(
             f"select topic, count(*) from (select topic from {rows} order by seq limit :cap) counted group by topic",
             cap=COUNT_MAX,

@@ -44,6 +44,9 @@ class PostgresqlAdmin(AdminSteps):
         "ago": "(select clock_timestamp() - make_interval(secs => cast(:{} as float8)))",
         "in": _IN,
         "earlier": "({} - make_interval(secs => cast(:by as float8)))",
+        "time": "to_timestamp(cast(:{} as float8))",
+        "epoch": "to_timestamp({})",
+        "unixof": "extract(epoch from {})::float8",
         "leaseclock": _NOW,
         "lease": _IN,
         "left": f"(extract(epoch from {{}})::float8 - {_UNIX})",
@@ -139,6 +142,22 @@ class PostgresqlAdmin(AdminSteps):
             rows_max=rows_max,
             scan_max=scan_max,
         )
+
+    def unread_events(self, indexed: str = "") -> str:
+        hwm = "(select min(coalesce(hwm, 0)) from cursors)"
+        xmin = "coalesce((select pg_snapshot_xmin(snapshot) from cursors order by 1 limit 1), '0')"
+        rows = (
+            f"select * from {{s}}.outbox where {indexed}"
+            if indexed
+            else f"(select * from {{s}}.outbox where seq > {hwm} order by seq limit :scan_max) union all "
+            f"(select * from {{s}}.outbox where xid >= {xmin} and seq <= {hwm} order by xid limit :scan_max)"
+        )
+        return f"""(
+            with cursors as materialized (
+                select g.lane, p.hwm, p.snapshot from generate_series(0, 63) g (lane)
+                left join ({rotation.CURSORS}) p using (lane))
+            select o.* from ({rows}) o join cursors c on c.lane = {{s}}.lane(o.key, o.seq)
+            where c.hwm is null or o.seq > c.hwm or not pg_visible_in_snapshot(o.xid, c.snapshot))"""
 
     def backlog(self) -> Sql:
         """Goes by the numbers in each child, since the sequence leaps from one to the next."""

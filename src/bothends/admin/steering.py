@@ -1,0 +1,211 @@
+"""Cancels a timer or a delayed event, or makes it due now. Each acts on the entry as the operator saw it, or says why not.
+
+A timer fires under the lock of its row, so that lock decides. A relay takes no lock: it reads a delayed event that is due,
+publishes it, and deletes it at any later time. So an event is cancelled only if its withdrawal was committed before
+it was due. The database's clock is read after the commit to prove it, and if that fails the event is put back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Literal, NamedTuple, TypeVar
+
+from bothends.admin.console import Database
+from bothends.admin.scheduled import version_of
+from bothends.core.message_names import TASK_TYPE
+from bothends.core.times import rfc3339
+from bothends.repairs.audit import TEXT_MAX, Actor, audit
+from bothends.repairs.errors import Refused
+from bothends.stores import Store
+from bothends.stores.common import tasks
+from bothends.stores.common.timers import TimerName
+from bothends.stores.contract import AdminSteps
+from bothends.stores.faults import sqlstate_of
+from bothends.stores.operations import scheduled_changes, scheduled_rows
+from bothends.stores.operations.scheduled_changes import Withdrawn
+from bothends.stores.operations.scheduled_rows import Entry, Wanted
+from bothends.stores.steps import Steps
+
+__all__ = ["CHANGED", "NOT_SCHEDULED", "Outcome", "cancel", "fate", "run_now"]
+
+T = TypeVar("T")
+READ_S = 1.0
+"""Seconds that a relay's statement may take from its snapshot to its look at the clock."""
+UNREAD_S = 10.0
+"""Seconds more for a row of the outbox, where the clock is read for each row, and a server waits so long for a frozen relay."""
+COMMIT_S = 2.0
+"""Seconds that are allowed for the commit. They only make it rare that an event must be put back."""
+_LOCK_S, _SILENT_S = 30.0, 10.0
+_NO_REPLICA_IDENTITY = "55000"
+_STATES = {"scheduled cancel": "cancelled", "scheduled run": "run_now", "scheduled too late": "too_late"}
+"""What ``trace`` says for each verb of the audit."""
+
+
+class Outcome(NamedTuple):
+    outcome: Literal["cancelled", "due_now", "too_late", "changed", "not_scheduled"]
+    said: str
+    """Ends a sentence that begins with the entry's name."""
+
+    @property
+    def is_done(self) -> bool:
+        return self.outcome in ("cancelled", "due_now")
+
+
+NOT_SCHEDULED = Outcome("not_scheduled", "is not scheduled: it may have been published or cancelled. Nothing was done")
+CHANGED = Outcome("changed", "has changed since you saw it. Nothing was done; look at it again")
+_CANCELLED = Outcome("cancelled", "is cancelled, and will never be published")
+_DUE_NOW = Outcome("due_now", "is due now, and a relay will publish it")
+_TOO_LATE = Outcome("too_late", "is due, or will be within seconds, so a relay may have it already. Too late: nothing was done")
+
+
+class _Taken(NamedTuple):
+    """A delayed event that was withdrawn."""
+
+    event: Withdrawn
+    safe_until_s: float
+    """No relay has read it as due if it was committed by then."""
+    has_result: bool = False
+
+
+def cancel(database: Database, seen: Entry, actor: Actor) -> Outcome:
+    """Raises Refused if the database or an open transaction is in the way."""
+    store = database.store
+    if seen.kind == "timer":
+        return database.transact(lambda: _cancel_timer(store, seen, actor))
+    taken = _transact(database, lambda: _cancel_event(store, seen, actor))
+    if isinstance(taken, Outcome):
+        return taken
+    if database.ask(scheduled_rows.now_s(store.admin)) < taken.safe_until_s:
+        return _CANCELLED
+    if taken.has_result:
+        return Outcome("too_late", "became due meanwhile, and may be published. Its call is cancelled, so no worker runs it")
+    database.transact(lambda: _undo_cancel(store.admin, seen, taken.event, actor))
+    return Outcome("too_late", "became due while it was being cancelled. Too late: it is published all the same")
+
+
+def run_now(database: Database, seen: Entry, actor: Actor) -> Outcome:
+    """Raises Refused as ``cancel`` does, and for a call of a task that is cancelled."""
+    if seen.kind == "timer":
+        return database.transact(lambda: _fire_timer(database.store, seen, actor))
+    return _transact(database, lambda: _hasten_event(database.store.admin, seen, actor))
+
+
+def fate(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
+    """Returns what operators have done to this event while it was scheduled, as entries of ``trace``."""
+    return [
+        {"where": "scheduled", "state": _STATES[verb], "source": source, "by": by, "reason": reason, "at": at}
+        for verb, at, by, reason, source in (yield from scheduled_changes.acts_on(admin, _target(event_id)))
+        if verb in _STATES
+    ]
+
+
+def _target(event_id: str) -> str:
+    return f"event {event_id}"[:TEXT_MAX]
+
+
+def _record(admin: AdminSteps, actor: Actor, verb: str, entry: Entry) -> Steps[None]:
+    detail = {"source": entry.source, "name": entry.name, "timer": entry.timer, "due_at": rfc3339(entry.due_s)}
+    yield from audit(admin, actor, f"scheduled {verb}", _target(entry.id), detail)
+
+
+# Timers
+
+
+def _lock_timer(admin: AdminSteps, seen: Entry) -> Steps[Outcome | None]:
+    """Returns why not, unless the timer is as it was seen."""
+    yield from admin.give_way(_LOCK_S, _SILENT_S)
+    found = yield from scheduled_rows.with_timer_name(admin, [seen.source], seen.timer or "", lock=True)
+    if not found:
+        return NOT_SCHEDULED
+    return None if version_of(found[0]) == version_of(seen) else CHANGED
+
+
+def _cancel_timer(store: Store, seen: Entry, actor: Actor) -> Steps[Outcome]:
+    if (obstacle := (yield from _lock_timer(store.admin, seen))) is not None:
+        return obstacle
+    yield from store.timers.cancel(seen.source, seen.timer or "")
+    yield from _record(store.admin, actor, "cancel", seen)
+    return _CANCELLED
+
+
+def _fire_timer(store: Store, seen: Entry, actor: Actor) -> Steps[Outcome]:
+    """Fires it here: if it were only made due, its application could still move it, or give it another event."""
+    if (obstacle := (yield from _lock_timer(store.admin, seen))) is not None:
+        return obstacle
+    timer = TimerName(seen.source, seen.timer or "")
+    yield from store.timers.make_due(*timer)
+    has_fired = yield from store.timers.fire_inside(only=timer)
+    if not has_fired:
+        raise Refused("an open transaction has locked the timer's key, so nothing was done; try again")
+    yield from _record(store.admin, actor, "run", seen)
+    return Outcome("due_now", "has fired: its event is in the outbox")
+
+
+# Delayed events
+
+
+def _transact(database: Database, make: Callable[[], Steps[T]]) -> T:
+    try:
+        return database.transact(make)
+    except Exception as error:
+        if sqlstate_of(error) != _NO_REPLICA_IDENTITY:
+            raise
+        table = database.store.admin.table
+        changes = " ".join(f"alter table {table(f'outbox_{child}')} replica identity full;" for child in range(3))
+        raise Refused(
+            f"a publication forbids changes to the outbox, so nothing was done; let the tables' owner run this once: {changes}"
+        ) from error
+
+
+def _take(admin: AdminSteps, seen: Entry) -> Steps[_Taken | Outcome]:
+    """Withdraws the event, if it is still scheduled, and not about to be due."""
+    yield from admin.give_way(_LOCK_S, _SILENT_S)
+    yield from admin.lock(f"scheduled {seen.seq}")
+    wanted = Wanted([seen.source], seen.due_s - 0.001, seen.due_s + 0.001)
+    entries = yield from scheduled_rows.with_id(admin, ["delayed"], wanted, seen.id)
+    if (entry := next((one for one in entries if one.seq == seen.seq), None)) is None:
+        return NOT_SCHEDULED
+    safe_until_s = entry.due_s - READ_S - (UNREAD_S if entry.table == "outbox" and admin.dialect.has_server else 0.0)
+    if (yield from scheduled_rows.now_s(admin)) + COMMIT_S >= safe_until_s:
+        return _TOO_LATE
+    event = yield from scheduled_changes.withdraw(admin, entry)
+    return NOT_SCHEDULED if event is None else _Taken(event, safe_until_s)
+
+
+def _cancel_event(store: Store, seen: Entry, actor: Actor) -> Steps[_Taken | Outcome]:
+    taken = yield from _take(store.admin, seen)
+    if isinstance(taken, Outcome):
+        return taken
+    has_result = seen.type == TASK_TYPE and (yield from _cancel_call(store, seen))
+    yield from _record(store.admin, actor, "cancel", seen)
+    return taken._replace(has_result=has_result)
+
+
+def _cancel_call(store: Store, seen: Entry) -> Steps[bool]:
+    """Ends a task's call as cancelled, since no worker will get it. Returns False if it has no stored result."""
+    admin = store.admin
+    yield from tasks.cancel(store, seen.source, seen.id, at=rfc3339((yield from scheduled_rows.now_s(admin))))
+    if (call := (yield from tasks.row(admin, seen.source, seen.id))) is None:
+        return False
+    if call.state == "open":
+        raise Refused("an open transaction is joining or cancelling this call, or it has begun, so nothing was done; try again")
+    yield from tasks.end(admin, seen.source, seen.id, None)
+    return True
+
+
+def _undo_cancel(admin: AdminSteps, seen: Entry, event: Withdrawn, actor: Actor) -> Steps[None]:
+    yield from scheduled_changes.put_back(admin, event, seen.seq, seen.due_s)
+    yield from _record(admin, actor, "too late", seen)
+
+
+def _hasten_event(admin: AdminSteps, seen: Entry, actor: Actor) -> Steps[Outcome]:
+    taken = yield from _take(admin, seen)
+    if isinstance(taken, Outcome):
+        return taken
+    if seen.type == TASK_TYPE:
+        if (seen.source, seen.id) in (yield from tasks.cancelled(admin, [seen.id])):
+            raise Refused("the application has cancelled this call, so no worker would run it; enqueue the task again")
+        yield from tasks.make_due(admin, seen.source, seen.id)
+    yield from scheduled_changes.put_back(admin, taken.event, seen.seq, (yield from scheduled_rows.now_s(admin)))
+    yield from _record(admin, actor, "run", seen)
+    return _DUE_NOW

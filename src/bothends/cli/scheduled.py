@@ -1,0 +1,195 @@
+"""``scheduled``: list, show, cancel, run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Annotated
+
+import typer
+
+from bothends.admin import scheduled, steering
+from bothends.admin.console import Console, Database, actor, console
+from bothends.admin.scheduled import Found, Page, Places, Scheduled, Search
+from bothends.cli.dead import Limit
+from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
+from bothends.cli.output import WrongUse, as_json, ask, copyable, duration, echo, fields, note, progress, table
+from bothends.core.display import indented, parse, shown
+from bothends.repairs.audit import Actor
+from bothends.repairs.errors import NotThere
+from bothends.stores.operations.scheduled_rows import Entry
+
+__all__ = ["app"]
+
+app = typer.Typer(no_args_is_help=True)
+
+EventId = Annotated[str | None, typer.Argument(metavar="[ID]")]
+Timer = Annotated[
+    str | None, typer.Option("--timer", metavar="NAME", help="The timer of this name, in place of an event's ID.")
+]
+Source = Annotated[str | None, typer.Option("--source", help="The events of this source, and not those of the application.")]
+_TIME = "a time with its zone, or a duration from now such as 2h"
+_STATES = {"waiting": None, "in_outbox": "no relay has read it yet", "task_cancelled": "the call is cancelled"}
+
+
+@app.command("list")
+def list_(
+    since: Annotated[str | None, typer.Option("--since", metavar="TIME", help=f"Due from then on: {_TIME}.")] = None,
+    until: Annotated[str | None, typer.Option("--until", metavar="TIME", help="Due up to then.")] = None,
+    key: Annotated[str | None, typer.Option("--key", metavar="KEY", help="Only this ordering key.")] = None,
+    name: Annotated[str | None, typer.Option("--name", help="Only this type of event, task or timer.")] = None,
+    limit: Limit = 100,
+    after: Annotated[str | None, typer.Option("--after", metavar="NEXT", help="Go on where a list has ended.")] = None,
+    source: Source = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
+) -> None:
+    """List timers and delayed events, the first one due first."""
+    search = Search(since, until, None if key is None else parse(key), _storable(name))
+    with console(app_) as found, progress("searching", None) as advance:
+        where = _places(found, service, source)
+        page = scheduled.page(where, search, limit, after)
+        rows = page["scheduled"]
+        while page["searched_until"] is not None and len(rows) < limit:
+            advance()
+            page = scheduled.page(where, search, limit - len(rows), page["next"])
+            rows += page["scheduled"]
+    if json:
+        as_json({"scheduled": rows, "next": page["next"], "notes": page["notes"]})
+    else:
+        _print_list(rows, page)
+
+
+def _print_list(rows: list[Scheduled], last: Page) -> None:
+    table(
+        ("due", "in", "name", "key", "timer", "id", "note"),
+        [[row["due_at"], _time_left(row), row["name"], row["key"], row["timer"], row["id"], _note_on(row)] for row in rows],
+        empty="nothing is scheduled that fits",
+    )
+    for text in last["notes"]:
+        note(text)
+    if last["next"] is not None:
+        note(f"the list ends at its --limit; to go on, add --after {last['next']}")
+
+
+def _note_on(row: Scheduled) -> str | None:
+    return _STATES[row["state"]] if row["error"] is None else f"could not fire: {row['error'][:200]}"
+
+
+def _time_left(row: Scheduled) -> str | None:
+    return duration(row["due_in_s"]) if row["due_in_s"] > 0 else f"due for {duration(-row['due_in_s'])}"
+
+
+@app.command()
+def show(
+    event_id: EventId = None,
+    timer: Timer = None,
+    source: Source = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
+) -> None:
+    """Show one timer or delayed event, with its headers and body."""
+    with console(app_) as found:
+        one = _find(_places(found, service, source), event_id, timer)
+        if one is None:
+            raise NotThere(f"{timer or event_id!r} is not scheduled; `bothends scheduled list` shows what is")
+        [row] = scheduled.described([one])
+        body, headers = scheduled.content_of(one)
+    pairs = [[name, shown(value)] for name, value in headers]
+    if json:
+        as_json({**row, "headers": pairs, "body": _text_of(body)})
+        return
+    fields({**row, "due_in_s": None, "version": None, "due_in": _time_left(row), "headers": pairs})
+    if body is not None:
+        echo(f"\n{indented(body) or _text_of(body)}")
+
+
+def _text_of(body: bytes | None) -> str | None:
+    try:
+        return None if body is None else body.decode()
+    except UnicodeDecodeError:
+        return shown(body)
+
+
+@app.command()
+def cancel(
+    event_id: EventId = None,
+    timer: Timer = None,
+    source: Source = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Cancel a timer or delayed event, so that it is never published. Exit 1 if it is too late, has changed, or is gone."""
+    who = actor(by, reason)
+    with console(app_) as found:
+        one = _find(_places(found, service, source), event_id, timer)
+        outcome = _steer(one, "Cancel {} for good?", steering.cancel, who, yes=yes)
+    _report(one, event_id, timer, outcome, app_, json=json)
+
+
+@app.command()
+def run(
+    event_id: EventId = None,
+    timer: Timer = None,
+    source: Source = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Fire a timer or publish a delayed event now. Exit 1 if it is due anyway, or it has changed or is gone."""
+    who = actor(by, reason)
+    with console(app_) as found:
+        one = _find(_places(found, service, source), event_id, timer)
+        outcome = _steer(one, "Publish {} now?", steering.run_now, who, yes=yes)
+    _report(one, event_id, timer, outcome, app_, json=json)
+
+
+def _places(found: Console, service: str | None, source: str | None) -> Places:
+    return scheduled.places(found, found.databases(service), service, _storable(source))
+
+
+def _storable(text: str | None) -> str | None:
+    if text is not None and text != text.encode(errors="replace").decode():
+        raise WrongUse(f"{text!r} is not UTF-8, so nothing has that name; copy it from `bothends scheduled list`")
+    return text
+
+
+def _find(where: Places, event_id: str | None, timer: str | None) -> Found | None:
+    if (event_id is None) == (timer is None):
+        raise WrongUse("give one event's ID, or --timer NAME")
+    return scheduled.find(where, _storable(event_id), _storable(timer))
+
+
+def _steer(
+    one: Found | None, question: str, act: Callable[[Database, Entry, Actor], steering.Outcome], who: Actor, *, yes: bool
+) -> steering.Outcome:
+    if one is None:
+        return steering.NOT_SCHEDULED
+    [row] = scheduled.described([one])
+    of_key = "" if row["key"] is None else f" of key {row['key']!r}"
+    ask(question.format(f"{row['name']}{of_key}, which is due at {row['due_at']},"), yes)
+    return act(one.database, one.entry, who)
+
+
+def _report(
+    one: Found | None, event_id: str | None, timer: str | None, outcome: steering.Outcome, app_: str | None, *, json: bool
+) -> None:
+    if one is not None:
+        event_id = one.entry.id
+        timer = one.entry.timer
+    said = f"{f'event {event_id}' if timer is None else f'timer {timer!r}'} {outcome.said}"
+    if json:
+        as_json({"id": event_id, "timer": timer, "outcome": outcome.outcome, "said": said})
+    else:
+        echo(said)
+        if outcome is steering.NOT_SCHEDULED and event_id is not None:
+            note(copyable("`bothends trace ID` tells what became of an event", app_))
+    raise typer.Exit(0 if outcome.is_done else 1)

@@ -1,0 +1,79 @@
+"""Reads the pages about timers and delayed events, and carries out their two acts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from bothends.admin import scheduled as admin_scheduled
+from bothends.admin import steering
+from bothends.admin.console import Database
+from bothends.admin.scheduled import Found, Search
+from bothends.core.display import parse, shown
+from bothends.errors import ConfigError, hint
+from bothends.repairs.audit import Actor
+from bothends.repairs.errors import NotThere
+from bothends.stores.operations.scheduled_rows import Entry
+from bothends.web import inputs
+from bothends.web.acts import Done
+from bothends.web.backend import Visit
+from bothends.web.bodies import body_of
+from bothends.web.views import cut_headers
+
+__all__ = ["cancel_scheduled", "run_scheduled", "scheduled", "scheduled_event", "scheduled_form"]
+
+_NAME_MAX = 60
+
+
+def scheduled(visit: Visit, asked: inputs.ScheduledPage) -> dict[str, Any]:
+    """Timers and delayed events, the first one due first.
+
+    One request searches about 100,000 of them. So a short or empty page can have a `next`: go on until that is null.
+    """
+    search = Search(asked.since, asked.until, parse(asked.key) if asked.key else None, asked.name)
+    where = admin_scheduled.places(visit.console, visit.databases())
+    return {**admin_scheduled.page(where, search, asked.limit, asked.after), "away": visit.away()}
+
+
+def scheduled_form(visit: Visit, asked: inputs.ScheduledPage) -> dict[str, Any]:
+    """Shows a wrong value beside the form, which keeps what was typed."""
+    try:
+        return scheduled(visit, asked) | {"problem": None}
+    except ConfigError as error:
+        return {"problem": hint(str(error))}
+
+
+def scheduled_event(visit: Visit, asked: inputs.OneScheduled) -> dict[str, Any]:
+    """One timer or delayed event, with its headers and body."""
+    if (found := _find(visit, asked)) is None:
+        raise NotThere("this is not scheduled: it may have been published or cancelled; search for its id to see which")
+    [row] = admin_scheduled.described([found])
+    body, headers = admin_scheduled.content_of(found)
+    return {**row, "body": body_of(body), "headers": cut_headers([[name, shown(value) or ""] for name, value in headers])}
+
+
+def cancel_scheduled(visit: Visit, asked: inputs.ScheduledAct) -> Done:
+    """Cancels a timer or delayed event. `changed` is true only if it will never be published; else `said` has the reason."""
+    return _steer(visit, asked, steering.cancel)
+
+
+def run_scheduled(visit: Visit, asked: inputs.ScheduledAct) -> Done:
+    """Publishes a timer's or delayed event now, and not at its time."""
+    return _steer(visit, asked, steering.run_now)
+
+
+def _find(visit: Visit, asked: inputs.OneScheduled) -> Found | None:
+    database = visit.database(asked.service)
+    sources = [one for one in visit.console.sources(database) if asked.source in (None, one)]
+    return admin_scheduled.find({database: sources}, asked.event_id, asked.timer, asked.version)
+
+
+def _steer(visit: Visit, asked: inputs.ScheduledAct, act: Callable[[Database, Entry, Actor], steering.Outcome]) -> Done:
+    if (found := _find(visit, asked)) is None:
+        outcome = steering.NOT_SCHEDULED
+    elif asked.version not in ("", admin_scheduled.version_of(found.entry)) or asked.event_id not in (None, found.entry.id):
+        outcome = steering.CHANGED
+    else:
+        outcome = act(found.database, found.entry, visit.actor(asked.reason))
+    name = f"Event {asked.event_id}" if asked.timer is None else f"Timer {asked.timer}"
+    return Done(f"{name[:_NAME_MAX]}{'…' * (len(name) > _NAME_MAX)} {outcome.said}.", "/scheduled", outcome.is_done)
