@@ -8,6 +8,7 @@ from typing import NamedTuple
 __all__ = ["Room", "drain_s", "rate_per_s"]
 
 _ROOM_AGAIN = 0.9
+_WAITING_FACTOR = 10
 
 
 class Room(NamedTuple):
@@ -15,6 +16,10 @@ class Room(NamedTuple):
 
     messages: int = 100_000
     bytes: int = 1_000 * 1024**2
+
+    def for_waiting(self) -> Room:
+        """Returns the limit of the messages that wait at no attempt, which do not count for this one."""
+        return Room(self.messages * _WAITING_FACTOR, self.bytes * _WAITING_FACTOR)
 
     def is_full(self, messages: int, size: int, *, was_full: bool) -> bool:
         """Returns whether a limit is reached. Once full, there is room again when a tenth of it is free."""

@@ -12,6 +12,7 @@ A key (its row in ``blocked_keys``; no row: the key flows):
     (none) ── head failed ──▶ RETRYING ── nothing left ──▶ (none)
     (none), RETRYING ── head has a newer version ──▶ SCHEMA ── worker knows it ──▶ RETRYING
     (none), RETRYING ── an earlier version of the entity is missing ──▶ GAP ── it is handled ──▶ RETRYING
+    (none), RETRYING ── head must wait, at no attempt ──▶ WAITING ── head failed ──▶ RETRYING
     RETRYING, SCHEMA ── head dead, policy ``hold`` ──▶ HELD ── operator: retry, skip, replace ──▶ RETRYING
 """
 
@@ -49,3 +50,4 @@ class KeyState(enum.Enum):
     HELD = "held"
     SCHEMA = "schema"
     GAP = "gap"
+    WAITING = "waiting"

@@ -52,7 +52,7 @@ _NAMELESS: Name = ("", "")
 _FAILED_OVER = "the database has failed over or was restarted"
 _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
 
-Pause = Literal["operator", "full", "stopping"]
+Pause = Literal["operator", "full", "lines", "stopping"]
 """Why no new records are taken in: an operator has paused the consumer, the limit of parked messages is reached, or the
 worker is stopping."""
 

@@ -35,6 +35,7 @@ from bothends.worker.application_identity import application_of
 from bothends.worker.claims import Claims
 from bothends.worker.connection_waits import ConnectionWaits
 from bothends.worker.gap_patience import GapPatience
+from bothends.worker.line_duties import LineDuties
 from bothends.worker.shared_state import SharedState
 from bothends.worker.stall_detector import StallDetector
 
@@ -93,6 +94,7 @@ class Maintenance:
         self._gap_patience = GapPatience(shared)
         self._connection_waits = ConnectionWaits(shared)
         self._claims = Claims(shared)
+        self._lines = LineDuties(shared, room.for_waiting())
         self._last_poll_result: News | None = None
         """None before the first poll."""
         self._is_cut_off = False
@@ -133,6 +135,7 @@ class Maintenance:
             return moved
         unseen = self._membership is not None and abs(news.unseen_s) > self._config.store.hosts.seen_every_s
         self._last_poll_result = news
+        self._lines.note_poll_result(has_lines=news.has_lines)
         self.owes_report = unseen or self._processed > 0
         self._lease_at = math.inf if news.due_s is None else now + news.due_s
         with self._in_flight_lock as in_flight:
@@ -191,6 +194,7 @@ class Maintenance:
             return
         if self._shared.wake.is_set():
             self._shared.wake.clear()
+            self._lines.note_parked()
             self._has_retry_work = self._must_measure_parked = True
         try:
             for duty in self._list_duties():
@@ -206,7 +210,9 @@ class Maintenance:
             if not self._is_cut_off:
                 self.stall_detector.note_duties_done()
                 outages.back(self._config.store.url, self.stall_detector.outage_reporter)
-                self.due_at = min(self.due_at, max(now + _BUSY_S, 0.0 if self._has_retry_work else self._lease_at))
+                self.due_at = min(
+                    self.due_at, self._lines.due_at, max(now + _BUSY_S, 0.0 if self._has_retry_work else self._lease_at)
+                )
 
     def _list_duties(self) -> Iterator[Callable[[], None]]:
         yield self._end_abandoned_sessions
@@ -220,6 +226,7 @@ class Maintenance:
             self._report_stalls,
             self._report_waits_and_deadlocks,
             self._retry_too_new_events,
+            self._attend_to_lines,
             self._lease_due_keys,
             self._pause_if_too_much_parked,
             self._void_start_markers,
@@ -407,6 +414,11 @@ class Maintenance:
             )
         )
 
+    def _attend_to_lines(self) -> None:
+        if self._execute_without_transaction(self._lines.wake_keys()):
+            self._has_retry_work = True
+        self._execute_without_transaction(self._lines.limit_fetching())
+
     def _lease_due_keys(self) -> None:
         """Plans a job's next run, and leases keys whose retry is due."""
         config = self._config
@@ -449,11 +461,12 @@ class Maintenance:
         if began < self._measure_at or not (
             self._must_measure_parked
             or self._is_parking_full
+            or self._lines.is_full
             or (self._last_poll_result is not None and self._last_poll_result.full)
         ):
             return
         parked = self._execute_without_transaction(self._inbox.measure(self.number, self._parking_limit.messages))
-        full = self._parking_limit.is_full(parked.messages, parked.bytes, was_full=parked.full)
+        full = self._lines.is_full or self._parking_limit.is_full(parked.messages, parked.bytes, was_full=parked.full)
         if full != parked.full:
             self._execute_in_transaction(self._inbox.set_full(self.number, full))
         if full != self._is_parking_full:

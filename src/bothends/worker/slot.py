@@ -136,7 +136,9 @@ class Slot:
         if self._expects_duplicates and len(work.items) > 1:
             envelopes = list(envelopes)
             duplicates = yield from self._find_duplicates_in_inbox(envelopes)
-        deliveries = self._config.batch_sizer.select_fitting(map(with_body, envelopes), duplicates)
+        gates = [gate for gate in self._config.gates if gate.is_active()]
+        expects_wait = (lambda delivery: any(gate.expects_wait(delivery) for gate in gates)) if gates else None
+        deliveries = self._config.batch_sizer.select_fitting(map(with_body, envelopes), duplicates, expects_wait=expects_wait)
         with self._in_flight_lock as in_flight:
             self._decoded_ahead = {}
             self._not_yet_decoded = in_flight.shorten_work(work, len(deliveries))

@@ -67,9 +67,11 @@ class Batch(HandlerTransaction):
             if self._has_old_copies:
                 mark_skipped_copies(self.config, self.deliveries)
             until_s = self._compute_deadline_s()
-            while not self._is_out_of_time and (
-                part := self._select_for_transaction([d for d in self.deliveries if d.outcome is None])
-            ):
+            while not self._is_out_of_time and (pending := [d for d in self.deliveries if d.outcome is None]):
+                if self._passage is not None and self._has_waited_too_long(pending, until_s):
+                    break
+                if not (part := (yield from self._select_through_gates(pending, self._select_for_transaction))):
+                    continue
                 yield from self._try_transaction(part)
                 if part[0].effects and part[0].outcome is not None and self.config.batch_sizer.clock() > until_s:
                     break  # each has a transaction of its own, and the rest is untried
@@ -82,6 +84,11 @@ class Batch(HandlerTransaction):
             yield Control.ROLLBACK
             raise
 
+    def _has_waited_too_long(self, pending: Sequence[Delivery], until_s: float) -> bool:
+        """Returns whether the rest goes back to the thread, because the gates let only a few messages pass at a time."""
+        is_untried = not any(delivery.begun for delivery in pending) and pending[0].is_runnable
+        return is_untried and len(pending) < len(self.deliveries) and self.config.batch_sizer.clock() > until_s
+
     def _write_start_marker(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
         """Commits one start marker for all messages that are left. A crash suspect gets one of its own. Known duplicates
         are left out, or each would run alone after a crash. One name must stay: a marker is deleted with its last suspect.
@@ -91,8 +98,10 @@ class Batch(HandlerTransaction):
             return
         yield from self._delete_start_marker()  # a duplicate's COMMIT leaves it
         left = list(deliveries)
-        if self._suspect is None and not left[0].effects:
-            left = list(takewhile(lambda d: not d.effects, [d for d in self.deliveries if d.outcome is None]))
+        if self._suspect is None and self._passage is None and not left[0].effects:
+            left = list(
+                takewhile(lambda d: d.waiting is not None or not d.effects, [d for d in self.deliveries if d.outcome is None])
+            )
         self._in_start_marker = left
         yield from super()._write_start_marker([d for d in left if d.name not in self._duplicates] or left[:1], alone=alone)
 
@@ -156,6 +165,7 @@ class Batch(HandlerTransaction):
         writes.outcomes = [row for row in writes.outcomes if id(row[0]) not in gone]
         writes.blocks = [row for row in writes.blocks if id(row[0]) not in gone]
         writes.stored = [row for row in writes.stored if id(row[0]) not in gone]
+        writes.lines = [row for row in writes.lines if id(row[0]) not in gone]
         names = fresh - {delivery.name for delivery in part if id(delivery) not in gone}
         if names and self.config.consumer.inbox:
             yield from self.inbox.take_out(self.config.number, sorted(names))
@@ -271,9 +281,13 @@ class Batch(HandlerTransaction):
         """Parks or dead-letters a new message that must not run. Returns False if it is to run. Must be called for all
         messages, in their order, before the first one runs: a message that fails here makes later ones of its key wait."""
         if waiting and delivery.message is not None and delivery.queue in waiting:
-            self._park_message(delivery, writes)
-        elif delivery.decoded is DecodeResult.RUN and delivery.failure is None:
+            self._park_behind(delivery, waiting[delivery.queue], writes)
+        elif delivery.is_runnable:
             return False
+        elif delivery.waiting is not None:
+            self._park_message(delivery, writes, reason=KeyState.WAITING.value, error=delivery.waiting.error)
+            waiting[delivery.queue] = KeyState.WAITING.value
+            writes.lines.append((delivery, delivery.waiting.line))
         elif delivery.decoded is DecodeResult.NEWER:
             self._park_newer_version(delivery, waiting, writes)
         elif delivery.decoded is DecodeResult.BROKEN:
@@ -283,7 +297,11 @@ class Batch(HandlerTransaction):
             self._record_failure(delivery, delivery.failure, waiting, writes)
         return True
 
-    def _park_message(self, delivery: Delivery, writes: PendingWrites, *, reason: str = "behind", error: str = "") -> None:
+    def _park_behind(self, delivery: Delivery, state: str, writes: PendingWrites) -> None:
+        """Parks a message whose key is blocked. Behind a key that only waits, it only waits too."""
+        self._park_message(delivery, writes, reason=state if state == KeyState.WAITING.value else "behind")
+
+    def _park_message(self, delivery: Delivery, writes: PendingWrites, *, reason: str, error: str = "") -> None:
         self._park_or_dead_letter(delivery, Outcome.PARKED, writes, reason=reason, error=error)
 
     def _park_newer_version(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
@@ -343,7 +361,7 @@ class Batch(HandlerTransaction):
         transaction, fresh, waiting = yield from self._execute_bookkeeping(self._begin_and_deduplicate([delivery], writes))
         if delivery.name in fresh and not writes.outcomes:
             if delivery.queue in waiting:
-                self._park_message(delivery, writes)
+                self._park_behind(delivery, waiting[delivery.queue], writes)
             elif (yield from self._execute_bookkeeping(self._settle_out_of_sequence([delivery], writes))):
                 raise Contended(Superseded("the key was freed in this moment"))
         yield from self._write_and_commit([delivery], writes, transaction)

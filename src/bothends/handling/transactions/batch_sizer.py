@@ -69,18 +69,33 @@ class BatchSizer:
         self._warned_at_s[handler] = now_s
         return True
 
-    def select_fitting(self, deliveries: Iterable[Delivery], duplicates: Container[Name] = ()) -> list[Delivery]:
+    def select_fitting(
+        self,
+        deliveries: Iterable[Delivery],
+        duplicates: Container[Name] = (),
+        *,
+        expects_wait: Callable[[Delivery], bool] | None = None,
+        within_s: float = math.inf,
+    ) -> list[Delivery]:
         """Returns the first of ``deliveries`` that fit into one transaction, at least one. A type that takes longer than
-        that, or has not run yet, gets a transaction of its own. ``duplicates`` will not run, and take no time."""
+        that, or has not run yet, gets a transaction of its own. ``duplicates`` and messages that wait will not run, and take
+        no time. ``within_s`` shortens the transaction's time."""
+        within_s = min(within_s, self.transaction_s)
         taken: list[Delivery] = []
         sum_s = 0.0
         for delivery in deliveries:
             handler = delivery.handler
-            if handler is not None and delivery.decoded is DecodeResult.RUN and delivery.name not in duplicates:
+            if (
+                handler is not None
+                and delivery.decoded is DecodeResult.RUN
+                and delivery.name not in duplicates
+                and delivery.waiting is None
+                and not (expects_wait and expects_wait(delivery))
+            ):
                 sum_s += self._message_s.get(handler.event.type, self.transaction_s)
                 if handler.pipeline:
                     sum_s += self._pipeline_s.get(handler.event.type, 0.0)
-            if taken and sum_s > self.transaction_s:
+            if taken and sum_s > within_s:
                 break
             taken.append(delivery)
         return taken

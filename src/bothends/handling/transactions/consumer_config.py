@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -15,6 +15,7 @@ from bothends.stores import Store
 from bothends.stores.answered import Recovery
 
 if TYPE_CHECKING:
+    from bothends.handling.transactions.gates import Gate
     from bothends.service import Consumer, Handler
     from bothends.stores.contract import OutboxSteps
     from bothends.stores.inbox_types import OpenRun
@@ -63,6 +64,8 @@ class ConsumerConfig:
     """By topic, the records that it reads again because the broker has lost its position."""
     former_types: Mapping[str, float] = field(default_factory=dict)
     """The types for which only another release of the consumer has had a handler, each with the Unix time when it left."""
+    gates: Sequence[Gate] = ()
+    """What may make its messages wait at no attempt, in the order in which it is asked."""
 
     @property
     def id_name(self) -> str:

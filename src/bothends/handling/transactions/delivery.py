@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import enum
+import math
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 __all__ = [
     "DecodeResult",
     "Delivery",
+    "Waiting",
     "hide_all",
     "log_fields",
     "problem_with",
@@ -55,6 +57,16 @@ class DecodeResult(enum.Enum):
     """The event's version is newer than this process knows, as in a rolling upgrade."""
     BROKEN = "broken"
     """The record cannot be decoded."""
+
+
+class Waiting(NamedTuple):
+    """Says that a message is to be parked at no attempt, with its key in this line."""
+
+    line: str
+    error: str = ""
+    """What operators are shown with the message."""
+    last: bool = False
+    """Whether a retried key goes to the end of the line, and not back to its turn."""
 
 
 class Delivery(msgspec.Struct, eq=False):
@@ -110,6 +122,10 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether a COMMIT of its run got no answer, and no later run can show that it has not landed."""
     on_dead: OnDeadCall | None = None
     """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
+    waiting: Waiting | None = None
+    """Set if it must not run now, although nothing is wrong with it."""
+    begin_by_s: float = math.inf
+    """The time of ``BatchSizer.clock`` until which a gate lets its run begin."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:
@@ -123,6 +139,11 @@ class Delivery(msgspec.Struct, eq=False):
         if self.message is not None and self.message.key is not None:
             return OrderingKey(self.record.origin.topic, True, queue_key(self.message.key))
         return OrderingKey(self.record.origin.topic, False, self.name[1].encode("utf-8", "surrogatepass"))
+
+    @property
+    def is_runnable(self) -> bool:
+        """Whether its next transaction is to call its handler, as far as is known before that begins."""
+        return self.decoded is DecodeResult.RUN and self.failure is None and self.waiting is None
 
     @property
     def effects(self) -> bool:

@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import InboxState, KeyState, Outcome
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure, read_stored
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting, problem_failure, read_stored
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.reused_ids import find_reused_ids
 from bothends.handling.transactions.sequences import find_out_of_sequence
@@ -32,6 +33,8 @@ RETRIED_MAX = 1_000
 """Messages of one key that are run before other keys get their turn."""
 _KEY_TIME_FACTOR = 20
 """Longest time for one key, in multiples of a transaction's time. Other keys and a stop have to wait no longer than that."""
+_WOKEN_FETCH = 4
+"""Messages that are read at first of a key that was woken. Most often a gate lets only one of them pass."""
 
 
 @dataclass(slots=True)
@@ -44,6 +47,7 @@ class _KeyWrites(PendingWrites):
     postponed: StoredMessage | None = None
     state: KeyState | None = None
     delay_s: float = 0.0
+    waiting: Waiting | None = None
 
 
 class KeyRetry(HandlerTransaction):
@@ -59,6 +63,7 @@ class KeyRetry(HandlerTransaction):
         """The messages that were settled, with their outcomes."""
         self._unsettled: list[Delivery] = []
         self._finished = False
+        self._is_in_line = lease.state == KeyState.WAITING.value
 
     @property
     def deliveries(self) -> Sequence[Delivery]:
@@ -76,7 +81,8 @@ class KeyRetry(HandlerTransaction):
                         break
                 yield from fetch_schemas(self.config.registry, self._unsettled)
                 settled = len(self.done)
-                yield from self._try_transaction(self._select_next_messages())
+                if part := (yield from self._select_next_messages()):
+                    yield from self._try_transaction(part)
                 if len(self.done) > settled and batch_sizer.clock() > until_s:  # else a failed run's charge is not stored yet
                     break
             yield from self._execute_bookkeeping(self._release_marker_and_lease())
@@ -91,6 +97,11 @@ class KeyRetry(HandlerTransaction):
 
     def _fetch_parked_messages(self) -> Commands[None]:
         most = min(self.config.consumer.batch_max, RETRIED_MAX)
+        if self.lease.state == KeyState.WAITING.value:
+            most = min(most, _WOKEN_FETCH + 2 * len(self.done))
+        if self._is_in_line:
+            yield from self.inbox.leave_line(self.config.number, self.lease)
+            self._is_in_line = False
         messages = yield from self.inbox.heads(self.config.number, self.lease.key, most)
         self._unsettled = [read_stored(self.config.consumer, stored) for stored in messages]
         if not messages:
@@ -108,8 +119,15 @@ class KeyRetry(HandlerTransaction):
             yield from self.inbox.give_up(self.config.number, self.lease)
             self._finished = True
 
-    def _select_next_messages(self) -> list[Delivery]:
-        return self.config.batch_sizer.select_fitting(self._select_for_transaction(self._unsettled))
+    def _select_next_messages(self) -> Commands[Sequence[Delivery]]:
+        """Returns the messages of the next transaction. One that has to wait gets its own, once it is the first."""
+        fitting = self.config.batch_sizer.select_fitting(self._select_for_transaction(self._unsettled))
+        part = yield from self._select_through_gates(fitting[:1] if fitting[0].waiting else fitting, list)
+        passing = list(takewhile(lambda delivery: delivery.waiting is None, part))
+        for delivery in fitting[1:]:
+            if not delivery.begun:
+                delivery.waiting = None  # it asks again when its turn comes
+        return passing or part[:1]
 
     def _needs_own_transaction(self, delivery: Delivery) -> bool:
         """Returns False only for messages that have just waited behind the first one, after it has succeeded."""
@@ -133,7 +151,7 @@ class KeyRetry(HandlerTransaction):
             if delivery not in taken:
                 yield from self._execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
                 continue
-            if delivery.decoded is DecodeResult.RUN and delivery.failure is None:
+            if delivery.is_runnable:
                 if delivery.sequence is None or (
                     yield from self._execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))
                 ):
@@ -153,7 +171,7 @@ class KeyRetry(HandlerTransaction):
         stored, or if its consumer had no inbox. One with a reused id is taken only if it was redriven, and then without
         the row."""
         config = self.config
-        running = [d for d in part if d.decoded in (DecodeResult.RUN, DecodeResult.IGNORE) and d.failure is None]
+        running = [d for d in part if d.is_runnable or (d.decoded is DecodeResult.IGNORE and d.failure is None)]
         nameless = [Entry(*d.name, d.hash) for d in running if config.consumer.inbox and not _was_stored_with_id(d)]
         admit = partial(
             self.inbox.admit, config.number, lock_timeout_ms=self._choose_lock_timeout_ms(part), lease_s=config.silent_s
@@ -218,6 +236,8 @@ class KeyRetry(HandlerTransaction):
 
     def _settle_if_not_runnable(self, delivery: Delivery, settled: _KeyWrites) -> bool:
         """Settles a message that must not run. Returns False if the messages behind it have to wait."""
+        if delivery.waiting is not None:
+            return self._postpone_in_line(delivery, delivery.waiting, settled)
         if delivery.decoded is DecodeResult.IGNORE and delivery.failure is None:
             settled.outcomes.append((delivery, Outcome.IGNORED))
             settled.removed.append(_get_parked_position(delivery))
@@ -235,6 +255,16 @@ class KeyRetry(HandlerTransaction):
         for delivery in deliveries:
             settled.removed.append(_get_parked_position(delivery))
             settled.redriven += _list_redriven_dead_letters(delivery)
+
+    def _postpone_in_line(self, delivery: Delivery, waiting: Waiting, settled: _KeyWrites) -> bool:
+        assert delivery.stored is not None
+        error = waiting.error or delivery.stored.error
+        stored = delivery.to_stored(reason=KeyState.WAITING.value, error=error, fingerprint="")
+        settled.postponed = None if stored == delivery.stored else stored
+        settled.state = KeyState.WAITING
+        settled.waiting = waiting
+        settled.outcomes.append((delivery, Outcome.PARKED))
+        return False
 
     def _postpone_newer_version(self, delivery: Delivery, settled: _KeyWrites) -> bool:
         stored = delivery.stored
@@ -295,7 +325,9 @@ class KeyRetry(HandlerTransaction):
                 yield from self.inbox.take(number, names)
         if settled.postponed is not None:
             yield from self.inbox.postpone(number, settled.postponed)
-        if settled.state is not None:
+        if settled.waiting is not None:
+            yield from self.inbox.return_to_line(number, self.lease, settled.waiting.line, last=settled.waiting.last)
+        elif settled.state is not None:
             yield from self.inbox.reset(number, self.lease, state=settled.state.value, delay_s=settled.delay_s)
         elif len(settled.removed) >= len(self._unsettled):
             return bool((yield from self.inbox.free(number, key)))

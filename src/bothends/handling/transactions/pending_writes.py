@@ -39,6 +39,8 @@ class PendingWrites:
     which becomes the order of their positions: a dead letter that is redriven goes before messages that were parked
     behind it."""
     rows_added: list[OutboxRow] = field(default_factory=list)
+    lines: list[tuple[Delivery, str]] = field(default_factory=list)
+    """Parked messages whose keys join a line."""
 
     def set_aside(self, delivery: Delivery, misplaced: OutOfSequence) -> None:
         """Ignores, parks or dead-letters a message whose version is out of sequence."""
@@ -60,6 +62,8 @@ class PendingWrites:
                     yield from config.outbox.add([build_dead_letter_copy(config, stored) for stored in messages])
             else:
                 yield from inbox.park(config.number, messages, ())
+        if self.lines:
+            yield from inbox.join_lines(config.number, {delivery.queue: line for delivery, line in self.lines})
         if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:

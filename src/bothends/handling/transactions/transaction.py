@@ -35,8 +35,9 @@ from bothends.handling.transactions.commands import (
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import CrashSuspect, names_of
-from bothends.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRuns
+from bothends.handling.transactions.gates import Passage
 from bothends.handling.transactions.marker_calls import OpenCall, call_of
 from bothends.handling.transactions.on_dead import OnDeadCall, note_unanswered_commit, plan_on_dead, resume_on_dead
 from bothends.handling.transactions.pending_writes import PendingWrites
@@ -122,6 +123,8 @@ class HandlerTransaction(ABC):
         """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
         self._disconnected_while_cancelling = False
         """Whether a run of the open transaction has lost its connection in a cancelled statement."""
+        self._passage: Passage | None = None
+        """Set if the messages of the current transaction have to pass gates."""
         self._on_dead: OnDeadCall | None = None
         """Set while the current transaction stores a dead letter whose type has an ``on_dead`` function."""
 
@@ -145,7 +148,7 @@ class HandlerTransaction(ABC):
         part = list(deliveries[: self._messages_max])
         suspects = self.config.suspects
         for number, delivery in enumerate(part):
-            if (
+            if delivery.waiting is None and (
                 delivery.effects
                 or delivery.preceding_runs
                 or delivery.on_dead is not None
@@ -153,6 +156,28 @@ class HandlerTransaction(ABC):
                 or (delivery.stored is not None and self._needs_own_transaction(delivery))
             ):
                 return part[: number or 1]
+        return part
+
+    def _select_through_gates(
+        self, pending: Sequence[Delivery], first_part: Callable[[Sequence[Delivery]], Sequence[Delivery]]
+    ) -> Commands[Sequence[Delivery]]:
+        """Returns the messages of the next transaction, of which the gates may have set some aside. Returns none if a lock
+        was in the way."""
+        gates = [gate for gate in self.config.gates if gate.is_active()]
+        self._passage = Passage(self.config, gates) if gates else None
+        if self._passage is None or not any(delivery.is_runnable for delivery in pending):
+            return first_part(pending)
+        if not (yield Control.FENCE):
+            if pending[0].is_runnable:
+                raise NotBegun
+            return pending[:1]  # its failure may still be stored
+        try:
+            yield from self._execute_bookkeeping(self._delete_start_marker())  # a wait is no run, and slots end with it
+            part: Sequence[Delivery] = yield from self._execute_bookkeeping(self._passage.select(pending, first_part))
+        except Contended as contended:
+            yield Control.ROLLBACK
+            yield from self._handle_lock_conflict(pending[:1], contended)
+            return ()
         return part
 
     def _needs_own_transaction(self, delivery: Delivery) -> bool:
@@ -319,6 +344,8 @@ class HandlerTransaction(ABC):
         batch_sizer = self.config.batch_sizer
         groups = self._group_into_handler_calls(runs)
         until_s = self._compute_deadline_s()
+        if self._passage is not None:
+            until_s = min(until_s, self._passage.find_deadline_s(runs))
         may_pipeline = self.config.pipeline and len(groups) > 1
         ran = 0
         for group in groups:
@@ -423,7 +450,10 @@ class HandlerTransaction(ABC):
         """Runs a handler that has no transaction until ``ctx.begin()``."""
         yield Control.FENCE
         if self._suspect is None and task_of(delivery.message) is not None:  # a suspect's marker counts its crashes
+            marker_id = self.marker_id
             yield from self._wait_for_running_copies(delivery)
+            if self._passage is not None and self.marker_id != marker_id:
+                return  # what the gates have allowed has ended with that marker
         check_sequence = partial(find_out_of_sequence, self.config, [delivery])
         must_not_run = yield from self._execute_bookkeeping(self._must_not_run(delivery))
         if must_not_run or (yield from self._execute_bookkeeping(check_sequence())):
@@ -464,17 +494,14 @@ class HandlerTransaction(ABC):
         self.open_call = None
         self._fail_if_run_must_not_repeat(head)  # before the fence: a message that is given back begins anew
         if not (yield Control.FENCE):
-            if head.failure is None or not head.begun:
+            if (head.failure is None and head.waiting is None) or not head.begun:
                 raise NotBegun
             part = part[:1]  # a failure counts as a success would, or a slow handler's attempts might never run out
-        suspect = self._suspect = self.config.suspects.get(head.name)
+        suspect = self._suspect = self.config.suspects.get(head.name) if head.waiting is None else None
         self._reset_transaction_state(part)
         try:
             yield from self._prepare_runs(part, suspect)
-            if head.effects and head.failure is None:
-                yield from self._call_effects_handler(head)
-            else:
-                yield from self._handle_and_commit(part)
+            yield from self._handle_if_confirmed(part)
             self.discarded_runs.committed()
             if head.preceding_runs:  # it failed after others and succeeds alone: transactions get no more messages than those
                 self._messages_max = min(head.preceding_runs, self._messages_max or head.preceding_runs)
@@ -527,6 +554,15 @@ class HandlerTransaction(ABC):
             )
         if on_dead is not None:
             yield from self._execute_bookkeeping(on_dead.save_cause(suspect))
+
+    def _handle_if_confirmed(self, part: Sequence[Delivery]) -> Commands[None]:
+        """Carries out the transaction, with those messages that the gates still let pass."""
+        if self._passage is not None and self.marker_id is not None:
+            part = yield from self._execute_bookkeeping(self._passage.confirm(part, self.marker_id))
+        if part and part[0].effects and part[0].is_runnable:
+            yield from self._call_effects_handler(part[0])
+        elif part:
+            yield from self._handle_and_commit(part)
 
     def _fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
         """With ``at_most_once``, a run that has begun and was not committed counts as failed, whatever has undone it."""
@@ -674,7 +710,7 @@ class HandlerTransaction(ABC):
 def _may_call_user_code(delivery: Delivery) -> bool:
     """Returns whether the message's next transaction may call its handler, or its ``on_dead`` function."""
     if delivery.failure is None:
-        return delivery.decoded is DecodeResult.RUN
+        return delivery.is_runnable
     return delivery.on_dead is not None and delivery.on_dead.is_due
 
 

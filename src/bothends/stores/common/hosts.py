@@ -44,6 +44,8 @@ class News(NamedTuple):
     """The time up to which a job is planned, in Unix seconds; 0: never."""
     unseen_s: float
     """Seconds since a worker has last said that it is alive. Below zero if the clock was set back."""
+    has_lines: bool = False
+    """Whether keys wait in a line."""
 
 
 class Look(NamedTuple):
@@ -69,6 +71,8 @@ _LOOK = """
         (select {age:b.next_at} from {s}.blocked_keys b where b.consumer = c.id and b.state <> 'held'
          order by b.next_at limit 1),
         (select q.reached from {s}.sequences q where q.consumer = c.id and q.topic = :topic and q.key = :key),
+        (select 1 from {s}.blocked_keys b where b.consumer = c.id and b.state = 'waiting' and b.line is not null
+         order by b.line limit 1),
         {age:c.seen_at}, (select 1 from {s}.redrive_jobs where next_at <= {now} order by next_at limit 1), {unix}
     from {s}.consumers c where c.id {any:consumers}"""
 
@@ -89,8 +93,16 @@ class HostSteps:
         """Only reads. Called every second."""
         found = yield self._texts.sql(_LOOK, consumers=self._texts.values(consumers), **JOB._asdict())
         news = {
-            id: News(bool(paused), bool(full), bool(parked), None if late_s is None else -late_s, planned_s or 0, unseen_s)
-            for id, paused, full, parked, late_s, planned_s, unseen_s, _, _ in found.rows
+            id: News(
+                bool(paused),
+                bool(full),
+                bool(parked),
+                None if late_s is None else -late_s,
+                planned_s or 0,
+                unseen_s,
+                bool(lines),
+            )
+            for id, paused, full, parked, late_s, planned_s, lines, unseen_s, _, _ in found.rows
         }
         return Look(news, bool(found.rows[0][-2]), found.rows[0][-1]) if found.rows else Look(news, False, None)
 

@@ -243,12 +243,12 @@ class ParkingSteps(ABC):
             )
 
     def measure(self, consumer: int, most: int) -> Steps[Parked]:
-        """Alone. Returns number and bytes of parked messages, counting up to ``most``."""
+        """Alone. Returns number and bytes of parked messages, counting up to ``most``. Leaves out those that wait in lines."""
         result = yield self._texts.sql(
             "select count(*), cast(coalesce(sum(size), 0) as {type:bigint}), "
             "(select parked_full from {s}.consumers where id = :consumer) from ("
             "select length(headers) + coalesce(length(body), 0) + coalesce(length(record_key), 0) as size "
-            "from {s}.parked where consumer = :consumer limit :most) counted",
+            "from {s}.parked where consumer = :consumer and reason <> 'waiting' limit :most) counted",
             consumer=consumer,
             most=most,
         )

@@ -1,0 +1,119 @@
+"""Decides before a transaction, and outside of it, which messages may run now and which wait at no attempt.
+
+A *gate* is one reason for waiting, such as a limit. It sets ``Delivery.waiting``, and the transaction then parks the message
+and puts its key into a line (``stores/common/lines.py``). Gates are the only authority: a key that is woken asks again, and so
+does a transaction that was rolled back.
+
+    set_aside ─▶ reserve ─▶ start marker ─▶ confirm ─▶ BEGIN
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from bothends.handling.transactions.commands import Commands
+from bothends.handling.transactions.delivery import Delivery, Waiting
+from bothends.stores.rows import OrderingKey
+from bothends.stores.steps import Steps
+
+if TYPE_CHECKING:
+    from bothends.handling.transactions.consumer_config import ConsumerConfig
+
+__all__ = ["Gate", "LineRoom", "Passage", "wait_behind"]
+
+
+class LineRoom(NamedTuple):
+    """How many of a line's first keys should be due now, and the seconds after which that may be more."""
+
+    keys: int
+    again_s: float
+
+
+class Gate:
+    """Lets everything pass. All threads of a consumer share its gates. No transaction is open when a method is called, nor may
+    one be left open."""
+
+    prefix = ""
+    """How the names of its lines begin. A line that belongs to no gate is woken as fast as its keys can run."""
+
+    def is_active(self) -> bool:
+        """Returns whether it must be asked at all. Is called for each transaction."""
+        return True
+
+    def expects_wait(self, delivery: Delivery) -> bool:
+        """Guesses whether a new message will wait. Many of those fit into a batch, however slow their handler is."""
+        return False
+
+    def set_aside(self, config: ConsumerConfig, deliveries: Sequence[Delivery]) -> Commands[None]:
+        """Sets ``waiting`` of those that must wait in any case. It gets all runnable messages that are left of a batch, so that
+        they can be parked together."""
+        yield from ()
+
+    def reserve(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+        """Returns the first messages of ``part``, which the next transaction is to run or park. It may set ``waiting``, and
+        may pause: no start marker is open."""
+        yield from ()
+        return part
+
+    def confirm(self, config: ConsumerConfig, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+        """Returns the first messages of ``part`` that may still go on, now that their start marker is written. It may
+        return none, and must not set ``waiting``."""
+        yield from ()
+        return part
+
+    def find_room(self, config: ConsumerConfig, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+        """Returns the room in these of its lines. Nothing is woken in a line that it leaves out."""
+        yield from ()
+        return {}
+
+    def pausing_lines(self) -> Collection[str]:
+        """Returns the lines that every message would join. The consumer stops fetching while they are long."""
+        return ()
+
+
+class Passage:
+    """Takes the messages of one transaction through the active gates, in the order of the gates."""
+
+    def __init__(self, config: ConsumerConfig, gates: Sequence[Gate]) -> None:
+        self._config = config
+        self._gates = gates
+
+    def select(
+        self, pending: Sequence[Delivery], first_part: Callable[[Sequence[Delivery]], Sequence[Delivery]]
+    ) -> Commands[Sequence[Delivery]]:
+        """Returns the messages of the next transaction. ``first_part`` returns those that could share one without gates."""
+        wait_behind(pending)
+        for gate in self._gates:
+            if runnable := [delivery for delivery in pending if delivery.is_runnable]:
+                yield from gate.set_aside(self._config, runnable)
+                wait_behind(pending)
+        part = first_part(pending)
+        for gate in self._gates:
+            if any(delivery.is_runnable for delivery in part):
+                part = yield from gate.reserve(self._config, part)
+                wait_behind(part)
+        return part
+
+    def confirm(self, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+        """Returns the messages that go on after their start marker is written; perhaps none."""
+        for gate in self._gates:
+            if any(delivery.is_runnable for delivery in part):
+                part = yield from gate.confirm(self._config, part, marker)
+        return part
+
+    @staticmethod
+    def find_deadline_s(runs: Sequence[Delivery]) -> float:
+        """Returns the time of ``BatchSizer.clock`` after which no further one of these handlers may be called."""
+        return min((delivery.begin_by_s for delivery in runs), default=math.inf)
+
+
+def wait_behind(deliveries: Sequence[Delivery]) -> None:
+    """Lets the later messages of a key wait with an earlier one, so that they ask no gate."""
+    lines: dict[OrderingKey, str] = {}
+    for delivery in deliveries:
+        if delivery.waiting is not None:
+            lines.setdefault(delivery.queue, delivery.waiting.line)
+        elif lines and delivery.is_runnable and (line := lines.get(delivery.queue)) is not None:
+            delivery.waiting = Waiting(line)

@@ -1,0 +1,143 @@
+"""Puts keys into lines, in which they wait at no attempt, and wakes the first keys of a line."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from bothends.stores.common.parked_messages import KEY, ParkingSteps
+from bothends.stores.inbox_types import Lease
+from bothends.stores.rows import OrderingKey
+from bothends.stores.steps import Steps
+
+__all__ = ["ASLEEP_S", "IN_LINE", "NAMED_LINES", "FirstTurns", "LineSteps"]
+
+ASLEEP_S = 86_400.0
+"""Seconds after which a key in a line is due although nobody has woken it. So workers that know no lines run it too."""
+IN_LINE = "consumer = :consumer and state = 'waiting' and line is not null"
+"""The condition of the index of lines."""
+_FIRST_POSITION = f"(select position from {{s}}.parked where {KEY} order by position limit 1)"
+_NEXT_LINE = f"(select line from {{s}}.blocked_keys where {IN_LINE} and line > %s order by line limit 1)"
+NAMED_LINES = (
+    f"with recursive named (name, number) as (select {_NEXT_LINE % ':after'}, 1 union all "
+    f"select {_NEXT_LINE % 'named.name'}, number + 1 from named where name is not null and number < :most)"
+)
+"""Defines the table ``named``, with the names of ``:most`` lines that follow ``:after``, and perhaps a null."""
+
+
+class FirstTurns(NamedTuple):
+    """The lowest turn of a line, and the lowest of a key that is not woken."""
+
+    first: int
+    asleep: int | None
+
+
+class LineSteps(ParkingSteps):
+    """A *line* is a named queue of one consumer's keys. They have the state ``waiting``, and are in the order of their
+    *turns*: a key's turn is the position of its first message. To *wake* a key is to make it due. It stays in its line until a
+    worker begins with it, and returns to the same place if it has to wait again.
+
+    Any change of its state takes a key out of its line, also one by an earlier release."""
+
+    def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str]) -> Steps[None]:
+        """Inside, after their messages are parked. Puts keys into lines. A key that is blocked already stays as it is."""
+        for key, line in lines.items():
+            yield self._of(
+                "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn) values "
+                f"(:consumer, :topic, :keyed, :key, 'waiting', {{in:asleep_s}}, :line, {_FIRST_POSITION})"
+                + self._texts.on_conflict(),
+                consumer,
+                key,
+                line=line,
+                asleep_s=ASLEEP_S,
+            )
+
+    def return_to_line(self, consumer: int, lease: Lease, line: str, *, last: bool) -> Steps[None]:
+        """Inside, after ``hold``. Ends the lease, and puts the key into a line: at its turn, or as the ``last``."""
+        end = f"(select turn + 1 from {{s}}.blocked_keys where {IN_LINE} and line = :line order by turn desc limit 1)"
+        yield self._of(
+            "update {s}.blocked_keys set state = 'waiting', lease_until = null, next_at = {in:asleep_s}, line = :line, "
+            f"turn = coalesce({end if last else 'null'}, {_FIRST_POSITION}) where {KEY} and epoch = :epoch",
+            consumer,
+            lease.key,
+            epoch=lease.epoch,
+            line=line,
+            asleep_s=ASLEEP_S,
+        )
+
+    def leave_line(self, consumer: int, lease: Lease) -> Steps[None]:
+        """Alone. Takes a leased key out of its line. It stays due, and its time in the line does not count as time in which
+        it has failed. May be repeated."""
+        yield self._of(
+            f"update {{s}}.blocked_keys set line = null, since = {{now}} where {KEY} and epoch = :epoch",
+            consumer,
+            lease.key,
+            epoch=lease.epoch,
+        )
+
+    def list_lines(self, consumer: int, *, after: str, most: int) -> Steps[list[str]]:
+        """Alone. Returns the names of up to ``most`` lines that follow ``after``. Reads one entry of the index for each."""
+        found = yield self._texts.sql(
+            f"{NAMED_LINES} select name from named where name is not null order by number",
+            consumer=consumer,
+            after=after,
+            most=most,
+        )
+        return [name for (name,) in found.rows]
+
+    def first_turns(self, consumer: int, lines: Collection[str]) -> Steps[dict[str, FirstTurns]]:
+        """Alone. Returns the first turns of those lines that are not empty."""
+        turn = f"select turn from {{s}}.blocked_keys where {IN_LINE} and line = asked.name"
+        found = yield self._texts.sql(
+            # COALESCE hides the index of due times, in which all keys of all lines are asleep.
+            f"select name, ({turn} order by turn limit 1), "
+            f"({turn} and coalesce(next_at > {{now}}, false) order by turn limit 1) from {{rows:asked name text}}",
+            consumer=consumer,
+            asked=json.dumps([{"name": line} for line in lines]),
+        )
+        return {line: FirstTurns(first, asleep) for line, first, asleep in found.rows if first is not None}
+
+    def wake_lines(self, consumer: int, counts: Mapping[str, int]) -> Steps[list[OrderingKey]]:
+        """Alone. Sees to it that so many of each line's first keys are due, and returns those that were not. Skips keys that
+        a transaction has locked. May be repeated, by any number of workers."""
+        woken = []
+        asleep = (
+            f"select topic, key, keyed from (select topic, key, keyed, next_at from {{s}}.blocked_keys where {IN_LINE} "
+            "and line = :line order by turn limit :most) head where next_at > {now}"
+        )
+        for line, most in counts.items():
+            # Reads first: on SQLite an update waits for the write lock even if it finds no row.
+            if (yield self._texts.sql(asleep, consumer=consumer, line=line, most=most)).rows:
+                found = yield from self._texts.change_returning(
+                    "update {s}.blocked_keys set next_at = {now} "
+                    f"where consumer = :consumer and (topic, key, keyed) in ({asleep})",
+                    returning="topic, keyed, key",
+                    consumer=consumer,
+                    line=line,
+                    most=most,
+                )
+                woken += [OrderingKey(topic, bool(keyed), bytes(key)) for topic, keyed, key in found.rows]
+        return woken
+
+    def count_in_lines(self, consumer: int, lines: Sequence[str], most: int) -> Steps[int]:
+        """Alone. Counts the keys of these lines, up to ``most``."""
+        found = yield self._texts.sql(
+            f"select count(*) from (select 1 from {{s}}.blocked_keys where {IN_LINE} and line {{text:lines}} limit :most) few",
+            consumer=consumer,
+            lines=self._texts.values(lines),
+            most=most,
+        )
+        return int(found.rows[0][0])
+
+    def measure_waiting(self, consumer: int, most: int) -> Steps[tuple[int, int]]:
+        """Alone. Returns number and bytes of the messages that ``measure`` leaves out, counting up to ``most``."""
+        found = yield self._texts.sql(
+            "select count(*), cast(coalesce(sum(size), 0) as {type:bigint}) from ("
+            "select length(headers) + coalesce(length(body), 0) + coalesce(length(record_key), 0) as size "
+            "from {s}.parked where consumer = :consumer and reason = 'waiting' limit :most) counted",
+            consumer=consumer,
+            most=most,
+        )
+        messages, size = found.rows[0]
+        return messages, size

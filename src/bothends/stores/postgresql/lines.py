@@ -1,0 +1,49 @@
+"""Serves any number of keys and lines with one statement on PostgreSQL."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+
+from bothends.stores.common.lines import ASLEEP_S, IN_LINE, LineSteps
+from bothends.stores.postgresql.dialect import booleans, byteas, texts
+from bothends.stores.rows import OrderingKey
+from bothends.stores.steps import Steps
+
+__all__ = ["PostgresqlLines"]
+
+_JOIN = """
+    insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn)
+    select :consumer, n.topic, n.keyed, n.key, 'waiting', {in:asleep_s}, n.line, (
+        select p.position from {s}.parked p
+        where p.consumer = :consumer and p.topic = n.topic and p.key = n.key and p.keyed = n.keyed order by p.position limit 1)
+    from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :lines::text[]) n (topic, keyed, key, line)
+    on conflict do nothing"""
+# The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many.
+_WAKE = f"""
+    update {{s}}.blocked_keys set next_at = {{now}} where ctid = any(array(
+        select (select b.ctid from {{s}}.blocked_keys b where b.ctid = head.place {{skip}})
+        from {{rows:counts name text, most int}} cross join lateral (
+            select ctid as place, next_at from {{s}}.blocked_keys where {IN_LINE} and line = counts.name
+            order by turn limit counts.most) head
+        where head.next_at > {{now}}))
+    returning topic, keyed, key"""
+
+
+class PostgresqlLines(LineSteps):
+    def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str]) -> Steps[None]:
+        yield self._texts.change(
+            _JOIN,
+            consumer=consumer,
+            topics=texts(key.topic for key in lines),
+            keyed=booleans(key.keyed for key in lines),
+            keys=byteas(key.key for key in lines),
+            lines=texts(lines.values()),
+            asleep_s=ASLEEP_S,
+        )
+
+    def wake_lines(self, consumer: int, counts: Mapping[str, int]) -> Steps[list[OrderingKey]]:
+        found = yield self._texts.sql(
+            _WAKE, consumer=consumer, counts=json.dumps([{"name": line, "most": most} for line, most in counts.items()])
+        )
+        return [OrderingKey(topic, keyed, bytes(key)) for topic, keyed, key in found.rows]

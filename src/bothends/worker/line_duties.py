@@ -1,0 +1,82 @@
+"""Does a worker's regular work for keys that wait in lines: wakes them, and stops fetching when too many wait."""
+
+from __future__ import annotations
+
+import math
+import time
+
+from bothends.core.capacity import Room
+from bothends.handling.transactions.line_waker import LineWaker
+from bothends.stores.steps import Steps
+from bothends.worker.shared_state import SharedState
+
+__all__ = ["LineDuties"]
+
+PAUSING_KEYS = 1_000
+"""Keys in the lines that every message would join, from which further messages stay with the broker."""
+_WAKE_MIN_S, _WAKE_MAX_S = 0.01, 0.5
+"""Seconds between two looks at the lines. Another worker's changes are noticed after the second."""
+_COUNT_S = 0.25
+_FASTEST = Room(20_000, 100 * 1024**2)
+"""What the workers of a consumer are taken to park in a second at most. So it is known how long the room lasts."""
+_MEASURE_SHARE = 50
+"""Measuring the waiting messages takes at most a fiftieth of the time."""
+
+
+class LineDuties:
+    """Sends nothing while the consumer has no line. ``room`` limits the waiting messages. Only the maintenance thread may use
+    this."""
+
+    def __init__(self, shared: SharedState, room: Room) -> None:
+        self._shared = shared
+        self._room = room
+        self._waker = LineWaker(shared.config)
+        self.due_at = math.inf
+        """When keys are to be woken next."""
+        self.is_full = False
+        """Whether the waiting messages have reached their limit."""
+        self._has_lines = self._is_crowded = False
+        self._count_at = self._measure_at = 0.0
+
+    def note_poll_result(self, *, has_lines: bool) -> None:
+        self._has_lines = has_lines
+        if has_lines:
+            self.due_at = min(self.due_at, time.monotonic())
+
+    def note_parked(self) -> None:
+        """Notes that this worker has parked messages or retried a key, which may have begun a line or made room in one."""
+        if self._has_lines or any(gate.is_active() for gate in self._shared.config.gates):
+            self._has_lines = True
+            self.due_at = min(self.due_at, time.monotonic() + _WAKE_MIN_S)
+
+    def wake_keys(self) -> Steps[bool]:
+        """Alone. Returns whether it has woken any."""
+        if time.monotonic() < self.due_at:
+            return False
+        with self._shared.in_flight_lock as in_flight:
+            may_lease = in_flight.count_keys_to_lease() > 0
+        if not may_lease:
+            self.due_at = time.monotonic() + _WAKE_MAX_S
+            return False
+        keys, again_s = yield from self._waker.wake_next_lines()
+        self.due_at = math.inf if again_s is None else time.monotonic() + min(max(again_s, _WAKE_MIN_S), _WAKE_MAX_S)
+        return keys > 0
+
+    def limit_fetching(self) -> Steps[None]:
+        """Alone. Pauses the partitions while lines are long that no message would pass, and sets ``is_full``."""
+        config = self._shared.config
+        inbox = config.store.inbox
+        if (self._has_lines or self._is_crowded) and time.monotonic() >= self._count_at:
+            lines = [line for gate in config.gates for line in gate.pausing_lines()]
+            keys = (yield from inbox.count_in_lines(config.number, lines, PAUSING_KEYS)) if lines else 0
+            self._is_crowded = keys >= PAUSING_KEYS
+            self._count_at = time.monotonic() + _COUNT_S
+            with self._shared.in_flight_lock as in_flight:
+                in_flight.pause("lines", self._is_crowded)
+        began = time.monotonic()
+        if (self._has_lines or self.is_full) and began >= self._measure_at:
+            messages, size = yield from inbox.measure_waiting(config.number, self._room.messages)
+            self.is_full = self._room.is_full(messages, size, was_full=self.is_full)
+            lasts_s = min((self._room.messages - messages) / _FASTEST.messages, (self._room.bytes - size) / _FASTEST.bytes)
+            ended = time.monotonic()
+            self._measure_at = ended + max(_COUNT_S, lasts_s, _MEASURE_SHARE * (ended - began))

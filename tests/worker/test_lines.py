@@ -1,0 +1,98 @@
+"""Messages that a gate sets aside wait at no attempt, in order, until their line is woken."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from bothends.handling.transactions import line_waker
+from bothends.handling.transactions.delivery import Waiting
+from bothends.handling.transactions.gates import Gate, LineRoom
+from bothends.handling.transactions.line_waker import LineWaker
+
+
+class Door(Gate):
+    """Sends the messages with the ids ``shut`` to a line, which is named by their first letter."""
+
+    prefix = "door:"
+
+    def __init__(self, *shut):
+        self.shut = set(shut)
+        self.room = 0
+
+    def set_aside(self, config, deliveries):
+        yield from ()
+        for delivery in deliveries:
+            if delivery.name[1] in self.shut:
+                delivery.waiting = Waiting(f"door:{delivery.name[1][0]}")
+
+    def find_room(self, config, lines):
+        yield from ()
+        return dict.fromkeys(lines, LineRoom(self.room, 1.0))
+
+
+def behind(door, desk, *, effects=False):
+    def handler(event, ctx):
+        if effects:
+            ctx.begin()
+        desk.note(ctx)
+
+    desk.declare(handler, effects=effects)
+    desk._config = replace(desk.config, gates=[door])
+    return door
+
+
+def wake(desk):
+    return desk.run(LineWaker(desk.config).wake_all_lines()).keys
+
+
+@pytest.mark.parametrize("effects", [False, True])
+def test_a_key_waits_in_order_at_no_attempt_and_others_pass(desk, effects):
+    door = behind(Door("a1"), desk, effects=effects)
+    records = [desk.record("a1", "k"), desk.record("b1", "other"), desk.record("a2", "k")]
+    assert desk.deliver(*records) == ["parked", "processed", "parked"]
+    assert desk.deliver(desk.record("a3", "k"), records[0]) == ["parked", "duplicate"]
+    assert desk.rows("state, line", "blocked_keys") == [("waiting", "door:a")]
+    assert desk.run(desk.store.inbox.measure(desk.config.number, 100)).messages == 0
+    assert desk.run(desk.store.inbox.measure_waiting(desk.config.number, 100))[0] == 3
+    assert (wake(desk), desk.retry_keys()) == (0, [])
+
+    door.shut, door.room = {"a3"}, 1
+    assert wake(desk) == 1
+    assert desk.retry_keys(forward_s=1) == [("a1", "processed"), ("a2", "processed"), ("a3", "parked")]
+    door.shut = set()
+    wake(desk)
+    desk.retry_keys(forward_s=1)
+    assert desk.attempts() == [("b1", 1), ("a1", 1), ("a2", 1), ("a3", 1)]
+    assert desk.rows("key", "blocked_keys") == desk.rows("id", "runs") == []
+
+
+def test_only_the_first_keys_are_woken_however_often_and_a_refused_one_keeps_its_place(desk):
+    door = behind(Door("a1", "a2", "a3"), desk)
+    desk.deliver(desk.record("a1", "z"), desk.record("a2", "y"), desk.record("a3", "x"))
+    door.room = 1
+    for _ in range(2):
+        assert (wake(desk), wake(desk)) == (1, 0)
+        assert desk.retry_keys(forward_s=1) == [("a1", "parked")]
+
+
+def test_lines_are_looked_at_in_turns(desk, monkeypatch):
+    monkeypatch.setattr(line_waker, "LINES_MAX", 2)
+    door = behind(Door(*"abcde"), desk)
+    desk.deliver(*(desk.record(id, id) for id in "abcde"))
+    door.room = 1
+    waker = LineWaker(desk.config)
+    assert [desk.run(waker.wake_next_lines()).keys for _ in range(4)] == [2, 2, 1, 0]
+
+
+def test_what_waits_goes_on_without_its_gate_and_after_a_day_without_being_woken(desk):
+    behind(Door("a", "b"), desk)
+    desk.deliver(desk.record("a", "a"))
+    gated, desk._config = desk.config, replace(desk.config, gates=())
+    assert wake(desk) == 1
+    assert desk.retry_keys(forward_s=1) == [("a", "processed")]
+    with_gate = desk.runner(gated)
+    assert desk.deliver(desk.record("b", "b"), runner=with_gate) == ["parked"]
+    with_gate.close()
+    assert desk.retry_keys(forward_s=86_401) == [("b", "processed")]
