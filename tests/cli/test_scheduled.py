@@ -58,6 +58,14 @@ def test_a_change_asks_is_audited_and_fails_the_second_time(bothends: Cli, shelf
     assert [verb for _, verb, *_ in shelf.audits()] == ["scheduled cancel", "scheduled run"]
 
 
+def test_a_purge_removes_a_cancelled_event_that_has_left_the_outbox(bothends: Cli, shelf: Shelf) -> None:
+    bothends("scheduled", "cancel", "e1", "--yes")
+    shelf.sql("delete from {s}.outbox")
+    assert shelf.sql("select id from {s}.delayed") == [("e1",)]
+    bothends("purge", "--yes")
+    assert shelf.sql("select id from {s}.delayed") == []
+
+
 @pytest.mark.parametrize("arguments", [(), ("e1", "--timer", "t"), ("nothing",), ("\udcff",)])
 def test_wrong_use(bothends: Cli, arguments: tuple[str, ...]) -> None:
     bothends("scheduled", "show", *arguments, status=2)

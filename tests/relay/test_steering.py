@@ -198,6 +198,7 @@ def test_nothing_of_it_is_left_once_the_outbox_has_lost_its_row(polling: Operato
                 "values (-1, 0, 'waits', 'test', 't', 't', '', 1, {in:due}) returning seq", due=NEVER_S)  # fmt: skip
     sweep = scheduled_changes.delete_withdrawn
     assert run(sweep(polling.admin, 10), polling.rig.connection) == 0
+    assert [one["where"] for one in polling.database.ask(trace(polling.admin, "e"))] == ["outbox", "scheduled"]
     polling.sql("delete from {s}.outbox returning seq")
     assert run(sweep(polling.admin, 10), polling.rig.connection) == 1
     assert polling.sql("select id from {s}.delayed") == [("waits",)]

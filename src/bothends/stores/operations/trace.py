@@ -11,6 +11,7 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.on_dead import ON_DEAD
 from bothends.stores.operations.queries import SCAN_MAX, listed
+from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -127,9 +128,10 @@ class KeyEvent(NamedTuple):
 def added_events(texts: SqlTexts, table: OutboxTable, ids: Sequence[str]) -> Steps[list[AddedEvent]]:
     """Returns the events with these ids, of any source."""
     params: dict[str, Any] = {}
+    waits = f" and {NOT_WITHDRAWN}" * (table == "delayed")
     found = yield texts.sql(
         f"select id, source, type, topic, key, time, {of_task('attributes')} from {{s}}.{table} "
-        f"where id in ({listed(params, 'id', ids)}) limit 1000",
+        f"where id in ({listed(params, 'id', ids)}){waits} limit 1000",
         **params,
     )
     return [AddedEvent._make(_decode_task_name(row)) for row in found.rows]
