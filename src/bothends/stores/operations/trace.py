@@ -166,8 +166,8 @@ def dead_letter_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[Dead
 
 def effect_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[EffectTrace]]:
     found = yield texts.sql(
-        f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects where message_id {_OF_ONE_EVENT} "
-        f"and name <> '{ON_DEAD}'",
+        f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects "
+        f"where name <> '{ON_DEAD}' and message_id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
