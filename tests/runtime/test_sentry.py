@@ -112,6 +112,10 @@ def sweep(run: JobRun) -> None:
         Path("swept").touch()
         raise Permanent("no broom")
 
+@shop.consumers["sweep"].on_dead(JobRun)
+def complain(run: JobRun) -> None:
+    raise KeyError("no janitor")
+
 if os.environ["MORE"]:
     @shop.consumer("stuck", retry=Retry(attempts=1), timeout_s=0.2).handle(SignedUp)
     def stuck(user: SignedUp) -> None:
@@ -175,6 +179,7 @@ def test_a_dead_letter_is_one_event_named_after_its_handler(sentry):
     more, _, events = sentry
     expected = [(f"shop.{name}", reason) for name in ("plain", "coroutine", "batch") for reason in ("handler_error", "schema")]
     expected += [("shop.sweep", "permanent"), *[("shop.stuck", "handler_timeout"), ("shop.stuck", "schema")] * more]
+    expected += [("shop.complain", "on_dead_failed")]
     found = [(one.get("transaction"), one["tags"].get("bothends.dead")) for one in events if not _is_another(one)]
     assert sorted(found, key=str) == sorted(expected, key=str)
 

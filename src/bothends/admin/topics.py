@@ -244,6 +244,7 @@ def modules_of(service: Service) -> set[str]:
     """Returns the modules that hold the service, those that it includes, and those of its handlers."""
     names = set(service.include)
     names.update(h.function.__module__ for c in service.consumers.values() if not c.built_in for h in c.handlers.values())
+    names.update(h.function.__module__ for c in service.consumers.values() for h in c.on_dead_handlers.values())
     names.update(
         name
         for name, module in list(sys.modules.items())

@@ -10,6 +10,7 @@ from typing import Any
 
 from bothends.cli.output import duration, paint, width
 from bothends.core.display import FRAME, LIBRARY, amount, indented, users_line
+from bothends.core.on_dead import last_report
 from bothends.errors import hint
 
 __all__ = ["print_groups", "print_letter", "print_letters"]
@@ -129,6 +130,7 @@ def print_letter(
     paint("[bold red]{}[/]" if letter["state"] == "open" else "It had died of {}", _error(letter))
     _print_facts(letter, runbook)
     _print_runs(letter["history"])
+    _print_section("on_dead", _describe_on_dead(letter["history"]))
     _print_section("Body", _indented(letter["body"], is_cut=letter.get("body_cut", False)))
     envelope = "ce_" if letter["message_id"] else None  # fields that could be decoded are printed above
     _print_section(
@@ -227,6 +229,18 @@ def _print_runs(history: Sequence[Mapping[str, Any]]) -> None:
             paint("  [dim]{}[/]" if library else "  {}", line)
     if len(history) > 1:
         _print_section("Failed runs", [f"{_moment(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history])
+
+
+def _describe_on_dead(history: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Says what became of the call of the consumer's ``on_dead`` function."""
+    if (report := last_report(history)) is None:
+        return []
+    if report["state"] == "skipped":
+        return [f"It was not called: {report['error']}."]
+    if report["state"] == "failed":
+        error = report.get("traceback") or report["error"]
+        return ["It failed, and nothing of it was committed. It is called again if a redrive fails.", *error.splitlines()]
+    return ["Its writes and events are committed. A redrive does not undo them, and does not call it again."]
 
 
 def _indented(body: str | None, *, is_cut: bool) -> list[str]:

@@ -7,13 +7,12 @@ and nothing says that an effect of the message may have happened.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple, NotRequired, TypedDict
 
 from bothends.core.effect_states import EffectState
 
 __all__ = [
-    "DOUBTFUL_REASONS",
     "OnDeadReport",
     "Precedents",
     "find_doubt",
@@ -58,9 +57,9 @@ def has_committed(history: str) -> bool:
     return any(report["state"] in ("done", "done_before") for report in _find_reports(json.loads(history)))
 
 
-def last_report(history: str) -> OnDeadReport | None:
-    """Returns the report of the latest failed run, if it has one."""
-    return next(iter(_find_reports(json.loads(history)[-1:])), None)
+def last_report(entries: Sequence[Mapping[str, OnDeadReport]]) -> OnDeadReport | None:
+    """Returns the report in the last of a history's entries, if it has one."""
+    return next(iter(_find_reports(entries[-1:])), None)
 
 
 def _find_reports(entries: Iterable[Mapping[str, OnDeadReport]]) -> list[OnDeadReport]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from bothends.core.on_dead import last_report
 from bothends.handling.transactions.delivery import read
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
@@ -30,6 +32,8 @@ class Dead:
     message_id: str = ""
     event: Any = None
     """The decoded event; None if it cannot be decoded."""
+    on_dead: str = ""
+    """What became of its ``on_dead`` call: ``done``, ``done_before``, ``skipped: WHY``, ``failed: ERROR``, or nothing."""
 
 
 def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]]:
@@ -37,7 +41,8 @@ def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]
     numbers = ", ".join(str(int(number)) for number in consumers) or "null"
     result = yield Sql(
         f"select d.consumer, c.name, d.reason, d.error, d.attempts, d.message_id, d.topic, d.record_log, d.record_partition,"
-        f" d.record_offset, d.record_key, d.body, d.headers, d.timestamp_ms from {table(store, 'dead_letters')} d"
+        f" d.record_offset, d.record_key, d.body, d.headers, d.timestamp_ms, d.history"
+        f" from {table(store, 'dead_letters')} d"
         f" join {table(store, 'consumers')} c on c.id = d.consumer"
         f" where d.state = 'open' and d.consumer in ({numbers}) order by d.id"
     )
@@ -57,6 +62,7 @@ def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]
         body,
         headers,
         timestamp_ms,
+        history,
     ) in result.rows:
         if (consumer := consumers.get(number)) is None or consumer.name != name:
             continue
@@ -68,8 +74,14 @@ def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]
             timestamp_ms,
             log,
         )
-        found.append(Dead(name, reason, error, attempts, id, read(consumer, record).event))
+        found.append(Dead(name, reason, error, attempts, id, read(consumer, record).event, _describe_on_dead(history)))
     return found
+
+
+def _describe_on_dead(history: str) -> str:
+    if (report := last_report(json.loads(history))) is None:
+        return ""
+    return f"{report['state']}: {report['error']}" if "error" in report else report["state"]
 
 
 def _bytes(value: Any) -> bytes | None:

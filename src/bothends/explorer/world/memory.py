@@ -32,7 +32,7 @@ from typing import Any
 
 from bothends.explorer.world.iterators import Anew, Iterators, present
 from bothends.explorer.world.reached import Reached
-from bothends.service import Service
+from bothends.service import Consumer, Handler, Service
 from bothends.testing.guard import is_users
 from bothends.testing.stand_ins import RecordedPort
 
@@ -50,9 +50,7 @@ def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[M
     """Returns the user's modules: those of the handlers, those in ``named``, and others that were imported from the same
     folders. Libraries are left out."""
     names = [*named, *(n for s in services for n in s.include)]
-    names += [
-        h.function.__module__ for s in services for c in s.consumers.values() if not c.built_in for h in c.handlers.values()
-    ]
+    names += [h.function.__module__ for s in services for c in s.consumers.values() if not c.built_in for h in _handlers_of(c)]
     first = [sys.modules[name] for name in dict.fromkeys(names) if name in sys.modules]
     folders = {str(Path(file).parent) for module in first if (file := getattr(module, "__file__", None))}
     found = dict.fromkeys(first)
@@ -61,6 +59,10 @@ def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[M
         if file and module not in found and str(Path(file).parent) in folders and is_users(file):
             found[module] = None
     return list(found)
+
+
+def _handlers_of(consumer: Consumer) -> list[Handler]:
+    return [*consumer.handlers.values(), *consumer.on_dead_handlers.values()]
 
 
 class _Note:
@@ -96,7 +98,7 @@ class Memory:
         for service in services:
             waiting.extend((service.name, part) for part in (service.lifespan, *service.middleware) if part is not None)
             for consumer in service.consumers.values():
-                for handler in () if consumer.built_in else consumer.handlers.values():
+                for handler in () if consumer.built_in else _handlers_of(consumer):
                     waiting.append((handler.function.__qualname__, handler.function))
         self._walk(waiting)
         self._outside = self._split()
