@@ -10,11 +10,15 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from bothends.codecs.timer_calls import TimerOptions as TimerOptions
+    from bothends.context_timers import AsyncContextTimers as AsyncContextTimers
+    from bothends.context_timers import ContextTimers as ContextTimers
     from bothends.contexts import AsyncBatchContext as AsyncBatchContext
     from bothends.contexts import AsyncContext as AsyncContext
     from bothends.contexts import BatchContext as BatchContext
     from bothends.contexts import Context as Context
     from bothends.core.retry import Retry as Retry
+    from bothends.core.timers import TimerSet as TimerSet
     from bothends.errors import AddError as AddError
     from bothends.errors import BothendsError as BothendsError
     from bothends.errors import ConfigError as ConfigError
@@ -56,14 +60,18 @@ if TYPE_CHECKING:
     from bothends.service import HandlerDecorator as HandlerDecorator
     from bothends.service import Service as Service
     from bothends.service.on_dead import HandlerFailure as HandlerFailure
+    from bothends.timers import Timers as Timers
     from bothends.versions import downcast as downcast
     from bothends.versions import upcast as upcast
 
 __version__ = "0.3.0"
 
 _ROOMS = {
+    "codecs.timer_calls": "TimerOptions",
+    "context_timers": "AsyncContextTimers ContextTimers",
     "contexts": "AsyncBatchContext AsyncContext BatchContext Context",
     "core.retry": "Retry",
+    "core.timers": "TimerSet",
     "errors": "AddError BothendsError ConfigError DuplicateEventId EffectNotAllowed EventNotAwaited "
     "HandlerEndedTransaction InvalidEvent MissingKey NoTransaction NotSent Permanent RetryAfter Transient "
     "UnsafeSavepoint InProgress NoResult PayloadConflict ReplyTimeout RequestFailed",
@@ -76,6 +84,7 @@ _ROOMS = {
     "runtime.embedded": "running",
     "service": "BatchHandlerDecorator Consumer HandlerDecorator Service",
     "service.on_dead": "HandlerFailure",
+    "timers": "Timers",
     "versions": "downcast upcast",
 }
 _ROOM_OF = {name: room for room, names in _ROOMS.items() for name in names.split()}

@@ -10,11 +10,13 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from contextvars import ContextVar
+from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol
 
 from typing_extensions import TypeVar
 
+from bothends.context_timers import AsyncContextTimers, ContextTimers, TimerScope
 from bothends.errors import EffectNotAllowed, InvalidEvent
 from bothends.events import UNSET, EventId, NotDone, Unset
 from bothends.message import Message
@@ -50,7 +52,7 @@ RUNNING: ContextVar[_Run | None] = ContextVar("bothends_running", default=None)
 """The run of a handler that this thread or task is in."""
 
 
-class Scope(Protocol):
+class Scope(TimerScope, Protocol):
     """Does the work behind a context, for one run of one message.
 
     For an ``AsyncContext``, ``begin`` and ``once`` return awaitables and ``reading`` returns an asynchronous context
@@ -121,13 +123,15 @@ class _OfOne(_Shared[D]):
         self.attempt = attempt
         self.resources = resources
 
-    def emit(self, event: object, *, key: str | Unset | None = UNSET, topic: str | None = None) -> EventId:
+    def emit(
+        self, event: object, *, key: str | Unset | None = UNSET, topic: str | None = None, delay: timedelta | None = None
+    ) -> EventId:
         """Adds an event, which is written just before this run's transaction commits. No I/O.
 
         The event is checked at once. Its id is the same on every run of this message, and it carries the correlation id and
-        the causation id. Raises InvalidEvent and MissingKey.
+        the causation id. ``key``, ``topic`` and ``delay`` are as in ``Outbox.add``. Raises InvalidEvent and MissingKey.
         """
-        return self._scope.emit(event, {"key": key, "topic": topic})
+        return self._scope.emit(event, {"key": key, "topic": topic, "delay": delay})
 
     def reply(self, answer: object) -> None:
         """Answers the command with ``answer``, an object of a class with ``@event``. No I/O.
@@ -149,6 +153,11 @@ class Context(_OfOne[D]):
     ``message`` is the event's envelope. ``attempt`` is 1 on the first run. ``resources`` is what the service's ``lifespan``
     yielded.
     """
+
+    @property
+    def timers(self) -> ContextTimers:
+        """Sets and cancels named timers in this run's transaction."""
+        return ContextTimers(self._scope)
 
     def begin(self) -> D:
         """Begins the transaction and writes the inbox row. Only with ``effects=True``. Make no outside call after it."""
@@ -187,6 +196,11 @@ class Context(_OfOne[D]):
 class AsyncContext(_OfOne[D]):
     """``Context`` for coroutines: ``begin`` and ``once`` are awaited, ``reading`` is ``async with``."""
 
+    @property
+    def timers(self) -> AsyncContextTimers:
+        """As ``Context.timers``; its calls are awaited."""
+        return AsyncContextTimers(self._scope)
+
     async def begin(self) -> D:
         """As ``Context.begin``."""
         return await self._scope.begin()  # type: ignore[no-any-return]
@@ -219,7 +233,15 @@ class _OfSeveral(_Shared[D]):
         self.attempt = attempt
         self.resources = resources
 
-    def emit(self, event: object, *, cause: object, key: str | Unset | None = UNSET, topic: str | None = None) -> EventId:
+    def emit(
+        self,
+        event: object,
+        *,
+        cause: object,
+        key: str | Unset | None = UNSET,
+        topic: str | None = None,
+        delay: timedelta | None = None,
+    ) -> EventId:
         """Adds an event that ``cause`` has caused, as ``Context.emit`` does.
 
         ``cause`` is one of the handler's events (that object itself, not a copy) or its envelope from ``ctx.messages``. The
@@ -227,7 +249,7 @@ class _OfSeveral(_Shared[D]):
         depend on the rest of the batch. Raises MissingKey, and InvalidEvent also for a ``cause`` that is not part of this
         call.
         """
-        return self._scope.emit(event, {"key": key, "topic": topic, "cause": cause})
+        return self._scope.emit(event, {"key": key, "topic": topic, "delay": delay, "cause": cause})
 
     if not TYPE_CHECKING:
 
@@ -248,9 +270,19 @@ class BatchContext(_OfSeveral[D]):
     ``messages`` are their envelopes, in the same order. ``attempt`` can be above 1 only if the call has a single message.
     """
 
+    @property
+    def timers(self) -> ContextTimers:
+        """As ``Context.timers``; ``set`` needs a ``cause``."""
+        return ContextTimers(self._scope, is_batch=True)
+
 
 class AsyncBatchContext(_OfSeveral[D]):
     """``BatchContext`` for coroutines."""
+
+    @property
+    def timers(self) -> AsyncContextTimers:
+        """As ``AsyncContext.timers``; ``set`` needs a ``cause``."""
+        return AsyncContextTimers(self._scope, is_batch=True)
 
 
 class Causes:

@@ -129,6 +129,8 @@ def _of_outbox(outbox: OutboxStatus) -> dict[Series, float]:
         "outbox_dead": outbox["dead"],
         "outbox_troubles": len(outbox["troubles"]) + sum(relay["state"] != "ok" for relay in outbox["relays"]),
         "outbox_delayed": max(0, outbox["delayed"] - outbox["delayed_due"]),
+        "outbox_timers": outbox["timers"],
+        "outbox_timers_due": outbox["timers_due"],
         "outbox_retained_bytes": max((slot["retained_bytes"] or 0 for slot in outbox["slots"]), default=0),
     }
     if outbox["debezium"] and not plain["outbox_pending"]:  # these count only what waits for a relay

@@ -12,6 +12,7 @@ from bothends.admin.status_types import (
     OutboxNumbers,
     TopicStatus,
 )
+from bothends.admin.timer_troubles import timer_troubles
 from bothends.core.capacity import drain_s, rate_per_s
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
@@ -19,6 +20,7 @@ from bothends.stores.common.debezium import debezium_status
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import losses, outbox_counts
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
+from bothends.stores.operations.timer_counts import TimerCounts, count_timers
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import OUTBOX, noted, unreadable
 
@@ -34,13 +36,15 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
     ``in_log_bytes`` is the write-ahead log that the slot of a ``relay_source="message"`` relay retains. The events in it
     cannot be counted, and the time until they are published is unknown. ``debezium`` is None unless Debezium publishes.
     """
-    topics, counts = yield from _count_events(admin)
+    timers = yield from count_timers(admin)
+    topics, counts = yield from _count_events(admin, timers)
     rate_in, rate_out = yield from _rates(admin)
     relays = yield from outbox_counts.live_relays(admin)
     slots = yield from outbox_counts.slots(admin)
     in_log = [one["retained_bytes"] or 0 for one in slots if one["carries"] == "messages" and one["wal_status"] != "missing"]
     lost = yield from losses.of_slots(admin, _RECENT_MAX)
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
+    late += timer_troubles(timers, has_relay=bool(relays), has_debezium=debezium is not None)
     damaged = yield from unreadable(admin)
     present = troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays else None)
     ages = [one["oldest_age_s"] for one in topics if one["oldest_age_s"] is not None]
@@ -71,7 +75,7 @@ def _debezium(unconfirmed: int | None) -> DebeziumStatus:
     return found
 
 
-def _count_events(admin: AdminSteps) -> Steps[tuple[list[TopicStatus], OutboxCounts]]:
+def _count_events(admin: AdminSteps, timers: TimerCounts) -> Steps[tuple[list[TopicStatus], OutboxCounts]]:
     """Returns the counts by topic, and those of the whole outbox. Once counting has stopped, any topic may have more."""
     waiting = yield from outbox_counts.waiting(admin, COUNT_MAX, SCAN_MAX)
     held = yield from outbox_counts.held(admin, COUNT_MAX)
@@ -102,6 +106,8 @@ def _count_events(admin: AdminSteps) -> Steps[tuple[list[TopicStatus], OutboxCou
         "at_least": more_wait,
         "delayed": due + later,
         "delayed_due": due,
+        "timers": timers.waiting,
+        "timers_due": timers.due,
         "capped": [],
     }
     counts["capped"] = capped_names(counts)

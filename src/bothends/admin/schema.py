@@ -12,7 +12,7 @@ from bothends.config.urls import mask
 from bothends.core.display import amount, size
 from bothends.stores import Store, open_store, schema
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.table_contents import RowKind, count_contents
+from bothends.stores.operations.table_contents import RowKind, count_lost_contents
 from bothends.stores.steps import Steps, run
 
 __all__ = ["Tables", "apply", "losses", "not_rolling", "tables_of"]
@@ -22,6 +22,7 @@ _NOUNS: dict[RowKind, tuple[str, str | None]] = {
     "held": ("held event", None),
     "dead": ("dead event", None),
     "delayed": ("delayed event", None),
+    "timers": ("timer", None),
     "parked": ("parked message", None),
     "dead_letters": ("open dead letter", None),
     "inbox": ("inbox row", None),
@@ -97,7 +98,7 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
         with closing(store.connect(name="bothends schema")) as connection:
             found = schema.shape(store, connection=connection)
             if found.start > to:
-                rows = run(_describe_contents(store.admin, found.start), connection) if to == 0 else [_LATER]
+                rows = run(_describe_contents(store.admin, found.start, to), connection)
                 lost.append(
                     f"{mask(store.url)} goes from version {found.version} down to {to} and loses "
                     f"{', '.join(rows) or 'tables that are empty'}."
@@ -105,8 +106,10 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
     return lost
 
 
-def _describe_contents(admin: AdminSteps, version: int) -> Steps[list[str]]:
-    counts = yield from count_contents(admin, version)
+def _describe_contents(admin: AdminSteps, version: int, to: int) -> Steps[list[str]]:
+    counts = yield from count_lost_contents(admin, version, to)
     found = [amount(count, *_NOUNS[kind]) for kind, count in counts.items() if count]
+    if to:
+        return [*found, _LATER]
     slots = yield from admin.slots()
     return found + [f"the slot {row[0]} with {size(int(row[5] or 0))} of the log" for row in slots.rows if row[4] is not None]

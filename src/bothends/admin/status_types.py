@@ -64,6 +64,8 @@ class OutboxCounts(TypedDict):
     at_least: bool
     delayed: int
     delayed_due: int
+    timers: int
+    timers_due: int
     capped: list[str]
 
 

@@ -65,9 +65,10 @@ def status(
 
 def _say_outbox(outbox: OutboxStatus) -> None:
     where = " for a relay" if outbox["debezium"] else "" if outbox["in_log_bytes"] is None else " in the table"
+    timers = f", {amount(outbox['timers'], 'timer')}" if outbox["timers"] else ""
     say(
         f"outbox {outbox['name']}: {outbox['waiting']} waiting{where}, {outbox['held']} held, {outbox['dead']} dead, "
-        f"{outbox['delayed']} delayed; in {outbox['in_per_s']}/s, out {outbox['out_per_s']}/s, "
+        f"{outbox['delayed']} delayed{timers}; in {outbox['in_per_s']}/s, out {outbox['out_per_s']}/s, "
         f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}"
     )
     _say_sources(outbox)

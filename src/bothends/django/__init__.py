@@ -1,6 +1,7 @@
 """The app for Django: ``INSTALLED_APPS += ["bothends.django"]``.
 
-``service`` is the project's Service, made from the setting ``BOTHENDS``. ``outbox`` and ``inbox`` join the open ``atomic()``.
+``service`` is the project's Service, made from the setting ``BOTHENDS``. ``outbox``, ``timers`` and ``inbox`` join the open
+``atomic()``.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from bothends.errors import MissingExtra
 if find_spec("django") is None:
     raise MissingExtra("bothends.django", "django")
 
-from bothends.django.boxes import inbox, outbox
+from bothends.django.boxes import inbox, outbox, timers
 from bothends.django.conf import project_service
 from bothends.service import Service
 
-__all__ = ["inbox", "outbox", "service"]
+__all__ = ["inbox", "outbox", "service", "timers"]
 
 service: Service
 

@@ -1,21 +1,23 @@
-"""The outbox and the inbox of the project's service, on Django's connection."""
+"""The outbox, the timers and the inbox of the project's service, on Django's connection."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, TypeVar, Unpack
 
 from django.db import connections
 
+from bothends.codecs.timer_calls import TimerOptions
 from bothends.contexts import AsyncContext, Context
+from bothends.core.timers import TimerSet
 from bothends.django.conf import configured, database_url, project_service
 from bothends.django.orm import HANDLER
 from bothends.errors import ConfigError, EffectNotAllowed
 from bothends.events import UNSET, EventId
 from bothends.outbox import AddOptions
 
-__all__ = ["DjangoInbox", "DjangoOutbox", "inbox", "outbox"]
+__all__ = ["DjangoInbox", "DjangoOutbox", "DjangoTimers", "inbox", "outbox", "timers"]
 
 T = TypeVar("T")
 
@@ -30,12 +32,12 @@ def _connection(using: str | None) -> Any:
     return connections[using or alias]
 
 
-def _transaction(using: str | None) -> Any:
+def _transaction(using: str | None, instead: str = "add its events with ctx.emit") -> Any:
     """Returns the handler's ``ctx``, so that its events name their cause, and else the connection."""
     connection = _connection(using)
     ctx = HANDLER.get()
     if isinstance(ctx, AsyncContext):
-        raise EffectNotAllowed("an `async def` handler has no transaction of Django; add its events with ctx.emit")
+        raise EffectNotAllowed(f"an `async def` handler has no transaction of Django; {instead}")
     return ctx if isinstance(ctx, Context) else connection
 
 
@@ -53,6 +55,30 @@ class DjangoOutbox:
     def add_many(self, events: Iterable[object], *, using: str | None = None) -> list[EventId]:
         """Adds many events as ``Outbox.add_many`` does, with its parameters. ``using`` is as in ``add``."""
         return project_service().outbox.add_many(_transaction(using), events)
+
+
+class DjangoTimers:
+    """Sets and cancels named timers in the open ``transaction.atomic()``, or in the transaction of the handler that calls
+    it."""
+
+    def set(
+        self,
+        event: object,
+        *,
+        name: str,
+        after: timedelta | None = None,
+        at: datetime | None = None,
+        at_latest: timedelta | datetime | None = None,
+        using: str | None = None,
+        **options: Unpack[TimerOptions],
+    ) -> TimerSet:
+        """Sets a timer as ``Timers.set`` does, with its parameters. ``using`` is as in ``outbox.add``."""
+        tx = _transaction(using, "await ctx.timers.set")
+        return project_service().timers.set(tx, event, name=name, after=after, at=at, at_latest=at_latest, **options)
+
+    def cancel(self, name: str, *, using: str | None = None) -> bool:
+        """Cancels the timer ``name`` as ``Timers.cancel`` does. ``using`` is as in ``outbox.add``."""
+        return project_service().timers.cancel(_transaction(using, "await ctx.timers.cancel"), name)
 
 
 class DjangoInbox:
@@ -86,4 +112,5 @@ class DjangoInbox:
 
 
 outbox = DjangoOutbox()
+timers = DjangoTimers()
 inbox = DjangoInbox()

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence, Set
 from typing import NamedTuple
 
 from bothends.explorer.world.boundaries import FAULTS, RELAY, Boundary, Fault, Kind
-from bothends.explorer.world.meetings import AFTERWARDS
+from bothends.explorer.world.meetings import AFTERWARDS, GETS
+from bothends.explorer.world.statements import touches_timer
 
 __all__ = ["Candidate", "pairs", "singles"]
 
@@ -33,11 +34,14 @@ def singles(boundaries: Sequence[Boundary], lossy: Set[str], versions: Set[tuple
     """Returns every single fault of a run, the most informative first. ``lossy`` are consumers that acknowledge before they
     handle a message; ``versions`` are (consumer, message) that later versions can overtake."""
     found: list[tuple[int, int, Candidate]] = []
+    timed = {(b.consumer, one) for b in boundaries if b.users and touches_timer(b.text) for one in b.message.split(" + ")}
     for boundary in boundaries:
         if boundary.consumer not in lossy and boundary.message != AFTERWARDS:
             is_version = boundary.kind is Kind.DELIVER and (boundary.consumer, boundary.message) in versions
             for fault in (*_faults(boundary), *([Fault.OVERTAKEN] if is_version else [])):
                 found.append((_rank(boundary), boundary.number, Candidate(boundary.number, fault)))
+            if boundary.kind in GETS and (boundary.consumer, boundary.message) in timed:
+                found.append((_rank(boundary), boundary.number, Candidate(boundary.number, Fault.FIRES_FIRST)))
     found.sort(key=lambda one: one[:2])
     return [candidate for _, _, candidate in found]
 

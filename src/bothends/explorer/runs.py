@@ -17,6 +17,7 @@ from bothends.explorer.databases.redrive import redrive_dead
 from bothends.explorer.databases.saved_states import ERRORS, SavedState, texts
 from bothends.explorer.loops.code import Calls, OwnCode, OwnRun
 from bothends.explorer.loops.loop import Loop
+from bothends.explorer.timers import ExploredTimers
 from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Fault
 from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
 from bothends.explorer.world.jobs import Timetable
@@ -103,6 +104,8 @@ class Run:
         self._errors: list[tuple[str, str]] = []
         jobs = () if isinstance(plan, InOrder) and not plan.jobs else simulation.jobs
         self._timetable = Timetable(jobs, recording, self._clock, self._plan_job, late_s)
+        self._timers = ExploredTimers(self._database, self._clock, recording)
+        recording.fire_timers = self._timers.fire_all
         self._consumers = [
             consumer
             for service in simulation.services
@@ -140,7 +143,9 @@ class Run:
             moved = self._living(WORKER, self._work) or moved
             if moved or self._wait():
                 continue
-            if not self._living(WORKER, self._release) and not self._redrive() and not self._living(WORKER, self._next_job):
+            if self._living(WORKER, self._release) or self._redrive() or self._timers.fire_next():
+                continue
+            if not self._living(WORKER, self._next_job):
                 return
         raise Runaway(f"nothing comes to rest in {ROUNDS_MAX} rounds: do two consumers answer each other?")
 
@@ -316,7 +321,9 @@ class Run:
         for store in self._database.stores:
             numbers = [intake.plan.number for intake in self._intakes if intake.store is store]
             waits.append(self._database.ask(seconds_to_next_retry(store, numbers)))
-            waits.append(self._database.next_delayed_s(store))
+            if (delayed_s := self._database.next_delayed_s(store)) is not None:
+                timer_s = self._timers.next_due_s()
+                waits.append(delayed_s if timer_s is None or delayed_s <= timer_s else None)
         due = [wait for wait in waits if wait is not None]
         if not due:
             return False

@@ -299,7 +299,8 @@ class RelayLease:
         )
         if survey is None:
             raise FencedOff
-        self._timers.schedule.record_probe(time.monotonic(), timers_back_s, survey.timer_in_s)
+        if settings.fires_timers:
+            self._timers.schedule.record_probe(time.monotonic(), timers_back_s, survey.timer_in_s)
         self._renewed_at = now
         self._stored_source = self._source.name
         return survey

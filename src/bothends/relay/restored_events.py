@@ -6,24 +6,34 @@ from collections.abc import Sequence
 
 from bothends.codecs import manifests, resent
 from bothends.codecs.cloudevents import pack_headers, unpack_headers
-from bothends.relay.records import HEADERS, SEQ, TYPE, Row, added_at
+from bothends.relay.records import HEADERS, SEQ, TIME, TYPE, Row, added_at
 from bothends.stores import kept_events, restores
+from bothends.stores.common.timers import FIRED_ZONE
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Steps
 
 __all__ = ["mark_restored"]
 
+_FIRED_ZONE = FIRED_ZONE.encode()
+
 
 def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
     """Returns ``rows``, with the header ``bothends-restored`` on each that the original may have published well before the
     restore. Raises ValueError if the headers of such a row cannot be read."""
-    seqs = {row[SEQ] for row in rows if row[TYPE] not in ("", manifests.TYPE) and any(one.has(row[SEQ]) for one in known)}
+    seqs = {
+        row[SEQ] for row in rows if row[TYPE] not in ("", manifests.TYPE) and any(_was_in_backup(row, one) for one in known)
+    }
     if not seqs:
         return rows
     due = yield from restores.due_times(texts, sorted(seqs))
     now_s = yield from kept_events.now_s(texts)
     return [_add_restored_header(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in seqs else row for row in rows]
+
+
+def _was_in_backup(row: Row, restore: Restore) -> bool:
+    """The event of a timer gets its number only when it fires. Its time says whether the original may have fired it."""
+    return restore.has(row[SEQ]) or (row[TIME].endswith(_FIRED_ZONE) and added_at(row) < restore.until)
 
 
 def _add_restored_header(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> Row:
@@ -34,7 +44,9 @@ def _add_restored_header(row: Row, known: Sequence[Restore], due_s: float, now_s
     added_s = added_at(row)
     ready_s = max(due_s, added_s if added_s <= now_s + restores.RECENT_S else 0.0)
     firsts = [
-        first for one in known if one.has(row[SEQ]) and (first := max(one.since, ready_s)) < one.until - restores.RECENT_S
+        first
+        for one in known
+        if _was_in_backup(row, one) and (first := max(one.since, ready_s)) < one.until - restores.RECENT_S
     ]
     if not firsts:
         return row

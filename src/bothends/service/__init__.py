@@ -32,6 +32,7 @@ from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDec
 from bothends.service.on_dead import build_on_dead_decorator
 from bothends.service.rules import check_command, check_keep, check_queues, check_ranges, check_sequence, whole
 from bothends.telemetry import logs
+from bothends.timers import Timers
 from bothends.versions import chain, check_upcasters
 
 if TYPE_CHECKING:
@@ -286,6 +287,7 @@ class Service:
 
     inbox: Inbox
     outbox: Outbox
+    timers: Timers
 
     def __init__(
         self,
@@ -344,6 +346,7 @@ class Service:
             debezium=debezium,
             broker_url=self._broker_url,
         )
+        self.timers = Timers(self.outbox)
         self.replies = replies
         self.caller: Caller = DatabaseCaller(self, schema)
         if replies is not None:

@@ -49,8 +49,9 @@ def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[No
         f"select max(seq) as seq from {{s}}.{table} where seq {{side}} {MESSAGE_SEQ}" for table in ("outbox", "held", "delayed")
     )
     rows, messages = (f"(select coalesce(max(seq), 0) from ({highest.replace('{side}', side)}) t)" for side in ("<", ">="))
-    now_s, last_row, last_message = (yield texts.sql(f"select {{unix}}, {rows}, {messages}")).rows[0]
-    if last_row or last_message:
+    timers = "exists (select 1 from {s}.timers)"
+    now_s, last_row, last_message, has_timers = (yield texts.sql(f"select {{unix}}, {rows}, {messages}, {timers}")).rows[0]
+    if last_row or last_message or has_timers:
         yield from dated_rows.write(
             texts, f"{meta.RESTORED}{now_s}", [last_row if last_seq is None else last_seq, last_message, since]
         )

@@ -86,6 +86,8 @@ OF_DATABASES = {
     "outbox_oldest_age_seconds": Metric("gauge", "outbox", "Age of the oldest waiting event."),
     "outbox_drain_seconds": Metric("gauge", "outbox", "Time until no event waits, at the current rates; +Inf for never."),
     "outbox_delayed": Metric("gauge", "outbox", "Events that wait for their delivery time."),
+    "outbox_timers": Metric("gauge", "outbox", "Named timers that wait, counted up to 10,000."),
+    "outbox_timers_due": Metric("gauge", "outbox", "Those of them that are due, and have not fired yet."),
     "outbox_dead": Metric("gauge", "outbox", "Events that relays have given up."),
     "outbox_troubles": Metric("gauge", "outbox", "Above 0 if a relay has stopped with an error, or cannot use the broker."),
     "outbox_retained_bytes": Metric("gauge", "outbox", "Write-ahead log that the relays' slots hold back."),

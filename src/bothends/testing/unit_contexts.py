@@ -14,12 +14,15 @@ from typing_extensions import TypeVar
 
 from bothends.codecs.json import codec_for
 from bothends.codecs.outbox_rows import outbox_row, reply_row
+from bothends.codecs.timer_calls import TimerCall
 from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Causes, Context, not_allowed, second_reply
 from bothends.errors import EffectNotAllowed
 from bothends.events import NOT_DONE, EventId
 from bothends.handling.running.once import KEY_MAX, NAME_MAX, effect_key
 from bothends.ids import derived_id
+from bothends.inbox import MustAwait
 from bothends.message import Message
+from bothends.testing.unit_timers import RecordsTimers, UnitTimers
 
 __all__ = [
     "AsyncRecordingBatchContext",
@@ -46,10 +49,14 @@ class _Recorder:
     """Does the work behind the context of one run in a unit test. ``planned`` is None for a handler without
     ``effects=True``."""
 
+    is_async = False
+
     def __init__(self, db: Any, message: Message, planned: Mapping[str, object] | None) -> None:
         self.emitted: list[object] = []
         self.replies: list[object] = []
         self.effects: dict[str, object] = {}
+        self.timers = UnitTimers()
+        self._id_count = 0
         self._db = db
         self._message = message
         self._planned = planned
@@ -84,10 +91,31 @@ class _Recorder:
             self._reading = False
 
     def emit(self, event: object, arguments: dict[str, Any]) -> EventId:
-        id = derived_id(self._message.source, self._message.id, CONSUMER, len(self.emitted))
-        made = outbox_row(event, source=SOURCE, default_topic=TOPIC, derived_id=id, **arguments)
+        id = self._check_next_event(event, arguments)
         self.emitted.append(event)
+        return id
+
+    def _check_next_event(self, event: object, arguments: dict[str, Any]) -> EventId:
+        id = derived_id(self._message.source, self._message.id, CONSUMER, self._id_count)
+        made = outbox_row(event, source=SOURCE, default_topic=TOPIC, derived_id=id, **arguments)
+        self._id_count += 1
         return made.id
+
+    def set_timer(self, call: TimerCall, source: str | None = None) -> Any:
+        self._require_transaction("timers")
+        id = self._check_next_event(call.event, call.options)
+        return self._perform(lambda: self.timers.set(call, id))
+
+    def cancel_timer(self, name: str, source: str | None = None) -> Any:
+        self._require_transaction("timers")
+        done = self._perform(lambda: self.timers.cancel(name))
+        return MustAwait(done, "timers.cancel") if self.is_async else done
+
+    def _perform(self, call: Callable[[], object]) -> Any:
+        async def when_awaited() -> object:
+            return call()
+
+        return when_awaited() if self.is_async else call()
 
     def reply(self, answer: object) -> None:
         if self.replies:
@@ -164,9 +192,12 @@ class _Recorder:
             raise EffectNotAllowed(f"ctx.{what} within ctx.reading(): leave the block first")
 
     def _open(self, what: str) -> Any:
+        self._require_transaction(what)
+        return self._given(what)
+
+    def _require_transaction(self, what: str) -> None:
         if self._planned is not None and not self._begun:
             raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): effects=True has no transaction until then")
-        return self._given(what)
 
     def _given(self, what: str) -> Any:
         if self._db is _NOTHING:
@@ -175,6 +206,8 @@ class _Recorder:
 
 
 class _AsyncRecorder(_Recorder):
+    is_async = True
+
     async def begin(self) -> Any:
         return super().begin()
 
@@ -215,37 +248,42 @@ class _BatchRecorder(_Recorder):
         self._causes = Causes(events, messages)
         self._messages = messages
 
-    def emit(self, event: object, arguments: dict[str, Any]) -> EventId:
+    def _check_next_event(self, event: object, arguments: dict[str, Any]) -> EventId:
         place, ordinal = self._causes.look_up(arguments.pop("cause"))
         message = self._messages[place]
         id = derived_id(message.source, message.id, CONSUMER, ordinal)
         made = outbox_row(event, source=SOURCE, default_topic=TOPIC, derived_id=id, **arguments)
         self._causes.count(place)
-        self.emitted.append(event)
         return made.id
 
 
-class RecordingBatchContext(BatchContext[D]):
+class _AsyncBatchRecorder(_BatchRecorder):
+    is_async = True
+
+
+class RecordingBatchContext(RecordsTimers, BatchContext[D]):
     """A ``BatchContext`` that records the handler's events in ``emitted``."""
 
     emitted: list[object]
 
     def __init__(self, recorder: _BatchRecorder, *, messages: list[Message], attempt: int, resources: Any) -> None:
         super().__init__(recorder, messages=messages, attempt=attempt, resources=resources)
+        self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
 
 
-class AsyncRecordingBatchContext(AsyncBatchContext[D]):
+class AsyncRecordingBatchContext(RecordsTimers, AsyncBatchContext[D]):
     """``RecordingBatchContext`` for coroutines."""
 
     emitted: list[object]
 
     def __init__(self, recorder: _BatchRecorder, *, messages: list[Message], attempt: int, resources: Any) -> None:
         super().__init__(recorder, messages=messages, attempt=attempt, resources=resources)
+        self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
 
 
-class RecordingContext(Context[D]):
+class RecordingContext(RecordsTimers, Context[D]):
     """A ``Context`` that records the handler's requests: events in ``emitted``, and the results (or exceptions) of ``once``
     by name in ``effects``. ``replies`` has the answer that it gave, if any."""
 
@@ -255,12 +293,13 @@ class RecordingContext(Context[D]):
 
     def __init__(self, recorder: _Recorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
+        self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
         self.effects = recorder.effects
         self.replies = recorder.replies
 
 
-class AsyncRecordingContext(AsyncContext[D]):
+class AsyncRecordingContext(RecordsTimers, AsyncContext[D]):
     """``RecordingContext`` for coroutines."""
 
     emitted: list[object]
@@ -269,6 +308,7 @@ class AsyncRecordingContext(AsyncContext[D]):
 
     def __init__(self, recorder: _AsyncRecorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
+        self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
         self.effects = recorder.effects
         self.replies = recorder.replies
@@ -402,7 +442,7 @@ def async_batch_context(
     """Makes the context for one call of an asynchronous batch handler, with the parameters of ``batch_context``."""
     envelopes = _envelopes(events, messages)
     return AsyncRecordingBatchContext(
-        _BatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
+        _AsyncBatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
     )
 
 

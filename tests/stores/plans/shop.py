@@ -156,9 +156,12 @@ class Shop:
             for version in (2, 1):
                 service.outbox.add(connection.driver, Changed(f"{life} entity", version), id=f"{life} {version}")
             service.outbox.add(connection.driver, Placed(f"{life} later"), delay=timedelta(seconds=0.3), id=f"{life} later")
+            service.timers.set(connection.driver, Placed(f"{life} timer"), name=life, after=timedelta(seconds=0.1))
             connection.commit()
             assert service.ask(Price(life), reply=Placed, timeout_s=HANG_S) == Placed(life)
-            last = {(name, what) for name in ("full", "empty") for what in (Placed(life), Placed(f"{life} later"))}
+            last = {
+                (name, what) for name in ("full", "empty") for what in map(Placed, (life, f"{life} later", f"{life} timer"))
+            }
             until(lambda: last <= self._runs.keys(), said=lambda: self._runs)
             listed = holds("coalesce((select listed from {s}.kept_topics where topic = 'orders'), 0)")
             heard = "(select count(distinct consumer) from {s}.sources where topic = 'orders' and number > :listed) = 2"

@@ -16,13 +16,13 @@ from tests.waiting import until
 LOOKS = 6
 
 
-def idle(url, reads):
+def idle(url, reads, table="delayed"):
     """Returns by statement the blocks, or steps, that it usually takes."""
 
     async def relay():
         async with running(Service("shop", database=url, broker="memory://idle", relay_source="poll"), workers=False):
             reads.clear()
-            await asyncio.to_thread(until, lambda: sum("delayed" in one.text for one in reads) >= LOOKS)
+            await asyncio.to_thread(until, lambda: sum(table in one.text for one in reads) >= LOOKS)
 
     asyncio.run(relay())
     costs = defaultdict(list)

@@ -76,7 +76,7 @@ def too_costly(shop, monkeypatch, *excused, source="poll", **settings):
     shop.live(relay_source=source)
     worst = {one.text: one for one in sorted(reads, key=lambda one: (one.rows, one.steps))}
     unread = [table for table in filling.ROWS if not any(re.search(rf"[._]{table}\b", text) for text in worst)]
-    assert unread == ["timers", "redrive_letters"], "nothing that recurs reads those"
+    assert unread == ["redrive_letters"], "only a redrive reads those"
     if shop.store.dialect.has_server:
         assert [part for part in OF_MEMBERS if not any(part in text for text in worst)] == []
     excuse = re.compile("|".join([*READ_WHOLE, *excused]))

@@ -83,6 +83,11 @@ class Cause(enum.Enum):
         'give the consumer `gap="wait"`, and each event of that key a `sequence=`; "pass" drops older versions, so it only '
         "suits events that carry the whole state",
     )
+    LATE_CANCEL = (
+        "a timer can fire just before it is cancelled or moved, and its event is then handled afterwards",
+        "let the handler of the timer's event check that it still applies, in one statement: `update orders set status = "
+        "'expired' where id = %s and status = 'open'`; or act on the answer, `if not ctx.timers.cancel(name):`",
+    )
     REAL_CALL = (
         "the handler calls another system, and nothing stands in for it, so the call was refused",
         "put answering(...) or recorded(...) around a stand-in for the other system",
@@ -312,6 +317,7 @@ _OF_FAULT = {
     Fault.LATE: Cause.LATE_JOB,
     Fault.MISSED: Cause.MISSED_JOB,
     Fault.OVERTAKEN: Cause.VERSIONS,
+    Fault.FIRES_FIRST: Cause.LATE_CANCEL,
 }
 
 

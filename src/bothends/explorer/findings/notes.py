@@ -10,6 +10,7 @@ from bothends.explorer.findings.references import References
 from bothends.explorer.simulations import Ending, Simulation
 from bothends.explorer.world.boundaries import Kind
 from bothends.explorer.world.meetings import AFTERWARDS
+from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
 from bothends.testing.stand_ins import Effect
 
@@ -118,5 +119,7 @@ def not_tried(
     if depth == 1:
         yield "two faults in one run (--depth 2)"
     if simulation.invariant is None:
+        if any(b.users and touches_timer(b.text) for b in recording.boundaries):
+            yield "whether the result is right if a timer fires just before it is cancelled or moved (invariant=)"
         yield "whether the undisturbed result is right (invariant=)"
     yield "other data"

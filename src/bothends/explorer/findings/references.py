@@ -35,6 +35,8 @@ class References:
         faults = set(plan.values())
         if verdict.ok or verdict.runaway is not None or not ending.recording.applied:
             return verdict
+        if Fault.FIRES_FIRST in faults:  # the timer's event may rightly have effects
+            return Verdict(violation=ending.violation) if self.has_invariant else verdict.left_undone
         if Fault.UNREADABLE in faults:  # the loop may keep it anywhere, but must not drop other messages with it
             return Verdict(verdict.differences).only(_lacks_rows)
         if Fault.CRASH_FOR_A_DAY in faults:  # a day later, something may rightly have expired

@@ -56,6 +56,7 @@ _STRIKES = {
     Fault.OVERTAKEN: "it is held back, and later versions of its key come first",
     Fault.LATE: "its run begins after midnight, just before the next one",
     Fault.MISSED: "no worker is alive until the next planned time",
+    Fault.FIRES_FIRST: "it comes so late that the waiting timers have just fired",
     Fault.REORDER: "it is held back, and messages of other keys come first",
 }
 
@@ -126,7 +127,7 @@ def _about(recording: Recording, plan: Plan) -> set[tuple[str, str]]:
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.beside}
     if isinstance(plan, Meeting):
         about.add(plan.other)
-    if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY):  # and those that overtake it
+    if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY, Fault.FIRES_FIRST):  # and the later ones
         about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number :] if b.kind in _GETS}
     if not about and not any(one.kind == "outcome" for one in recording.occurrences):
         return {(b.consumer, b.message) for b in recording.boundaries if b.users}

@@ -58,6 +58,8 @@ class Fault(enum.Enum):
     OVERTAKEN = "overtaken by later versions"
     LATE = "late run"
     MISSED = "missed run"
+    FIRES_FIRST = "late, so that timers fire first"
+    """The message comes just after the timers have fired that its handler cancels or sets."""
 
     @property
     def is_crash(self) -> bool:

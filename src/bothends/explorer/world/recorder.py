@@ -90,6 +90,7 @@ class Recording:
         of a next one."""
         self.meet: Callable[[], None] = lambda: None
         """Handles the other message of a meeting. It is called in a thread of its own."""
+        self.fire_timers: Callable[[], None] = lambda: None
         self.loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         """Returns the event loop of the party that has the turn."""
         self.beside: Beside | None = None
@@ -200,6 +201,9 @@ class Recording:
             self.note("fault", fault.value)
             if fault is Fault.CRASH_BEFORE:
                 self.die()
+            if fault is Fault.FIRES_FIRST:
+                self.fire_timers()
+                return None
             if fault is Fault.MEETS:
                 self._is_meeting = True
                 return None

@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from bothends.explorer.world.boundaries import Kind
 
-__all__ = ["kind_of", "may_write", "said", "tables_in", "writes"]
+__all__ = ["kind_of", "may_write", "said", "tables_in", "touches_timer", "writes"]
 
 _KINDS = {"begin": Kind.BEGIN, "commit": Kind.COMMIT, "end": Kind.COMMIT, "rollback": Kind.ROLLBACK}
 _WRITING = re.compile(
@@ -22,13 +22,17 @@ _TABLE = re.compile(r'\b(?:from|join|into|update)\s+([\w."]+)', re.IGNORECASE)
 _TEXT_MAX = 100
 _COLUMNS = re.compile(r"^(select) [^()]{40,}? (from )", re.IGNORECASE)
 """The list of columns that an ORM writes, which would push the table and the condition out of a report."""
-_JOINED = re.compile(r"""(\bbothends_|"?\bbothends"?\.)(inbox|outbox|consumer)|\.inbox \(consumer, source, id, hash\b""")
-"""Statements that ``inbox.add`` and ``outbox.add`` make on the user's connection."""
+_JOINED = re.compile(r"""(\bbothends_|"?\bbothends"?\.)(inbox|outbox|consumer|timers)|\.inbox \(consumer, source, id, hash\b""")
+"""Statements that ``inbox.add``, ``outbox.add`` and ``timers`` make on the user's connection."""
 
+_SETS = "sets the timer"
+_CANCELS = "cancels the timer, if it still waits"
 _OURS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
     (re.compile(pattern, re.IGNORECASE | re.DOTALL), words)
     for pattern, words in (
         (r"^insert into \S*inbox\b", "writes the inbox row"),
+        (r"^insert into \S*timers\b", _SETS),
+        (r"^delete from \S*timers\b", _CANCELS),
         (r"^insert into \S*runs\b", "notes that it begins with the message"),
         (r"^delete from \S*runs\b", "takes its start marker back"),
         (r"^insert into \S*outbox\b", "writes the event into the outbox"),
@@ -75,6 +79,11 @@ def writes(text: str) -> bool:
 def may_write(text: str) -> bool:
     """Also counts a SELECT that only calls a stored function."""
     return writes(text) or _FUNCTION.match(text) is not None
+
+
+def touches_timer(text: str) -> bool:
+    """Returns whether a statement is that of ``timers.set`` or ``timers.cancel``."""
+    return said(text, users=True) in (_SETS, _CANCELS)
 
 
 def tables_in(text: str) -> set[str]:

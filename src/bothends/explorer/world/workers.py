@@ -116,9 +116,8 @@ class Relaying(Relay):
     """Runs the real relay in the explorer's thread, until no event waits."""
 
     def __init__(self, store: Store, broker: ExploredBroker, publish: Retry, clock: Clock) -> None:
-        super().__init__(
-            store, broker, name="explored", settings=RelaySettings(publish=publish, adopt=True), hooks=wiring.relay_hooks
-        )
+        settings = RelaySettings(publish=publish, adopt=True, fires_timers=False)
+        super().__init__(store, broker, name="explored", settings=settings, hooks=wiring.relay_hooks)
         self._clock = clock
         self._sessions = SessionSteps()  # no simulated worker freezes, and each statement would be one more place to crash
 

@@ -13,9 +13,10 @@ from typing import Any, ClassVar, Protocol, cast
 from msgspec.structs import asdict
 
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
+from bothends.codecs.timer_calls import TimerCall
 from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
 from bothends.core.consuming import OutcomeUnknown, describe_error
-from bothends.errors import EffectNotAllowed, StoreUnavailable
+from bothends.errors import ConfigError, EffectNotAllowed, StoreUnavailable
 from bothends.handling.running.once import Effects, RunIsVoid
 from bothends.handling.running.permit import Permit
 from bothends.handling.running.runner_connections import AttachedConnection
@@ -30,6 +31,7 @@ from bothends.stores.faults import StoreFault, cannot_work, fault_of
 from bothends.stores.guard import too_late
 from bothends.stores.steps import Calls, Executor, Sql, Steps
 from bothends.telemetry import traces
+from bothends.timers import Timers, cancel_on, set_on
 
 __all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope"]
 
@@ -112,12 +114,38 @@ class HandlerScope:
         raise not_allowed(f"once({name!r})")
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
-        id = self._add_emitted_event(self._delivery, self._emitted_count, event, arguments)
-        self._emitted_count += 1  # even if a savepoint takes the event back, so that the next run gives the same ids
-        return id
-
-    def _add_emitted_event(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
+        made = self._make_next_row(event, arguments)
+        self._buffer_outbox_row(made)
+        return made.id
+
+    def set_timer(self, call: TimerCall, source: str | None = None) -> Any:
+        return set_on(self._require_timers(source), self.connection(), call, self._make_next_row(call.event, call.options))
+
+    def cancel_timer(self, name: str, source: str | None = None) -> Any:
+        return cancel_on(self._require_timers(source), self.connection(), name)
+
+    def _require_timers(self, source: str | None) -> Timers:
+        self._require_handler_running("timers")
+        self._require_transaction("timers")
+        service = self.runner.config.consumer.service
+        if source not in (None, service.source):
+            raise ConfigError(
+                f"the timers of {source!r} got the ctx of a handler of {service.name!r}: use ctx.timers for that service's "
+                f"own, or pass ctx.connection if both have one database"
+            )
+        return service.timers
+
+    def _require_transaction(self, what: str) -> None:
+        if not self.begun:
+            raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): there is no transaction yet; read with ctx.reading()")
+
+    def _make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
+        made = self._make_row(self._delivery, self._emitted_count, event, arguments)
+        self._emitted_count += 1  # even if a savepoint takes the event back, so that the next run gives the same ids
+        return made
+
+    def _make_row(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> OutboxRow:
         message = delivery.message
         consumer = self.runner.config.consumer
         assert message is not None
@@ -138,8 +166,7 @@ class HandlerScope:
         outbox.check(made)
         if (spans := traces.active()) is not None:
             spans.create(made, message)
-        self._buffer_outbox_row(made)
-        return made.id
+        return made
 
     def reply(self, answer: object) -> None:
         self._require_handler_running("reply()")
@@ -183,11 +210,11 @@ class BatchHandlerScope(HandlerScope):
         self._causes = Causes([delivery.event for delivery in deliveries], [delivery.message for delivery in deliveries])
         self._deliveries = deliveries
 
-    def emit(self, event: object, arguments: dict[str, Any]) -> str:
+    def _make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
         index, ordinal = self._causes.look_up(arguments.pop("cause"))
-        id = self._add_emitted_event(self._deliveries[index], ordinal, event, arguments)
+        made = self._make_row(self._deliveries[index], ordinal, event, arguments)
         self._causes.count(index)
-        return id
+        return made
 
 
 class EffectsScope(HandlerScope):
@@ -238,10 +265,6 @@ class EffectsScope(HandlerScope):
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:
         (self._attached.guard.emitted if self.begun else self.rows_added).append(row)
-
-    def _require_transaction(self, what: str) -> None:
-        if not self.begun:
-            raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): there is no transaction yet; read with ctx.reading()")
 
     def _require_no_transaction(self, what: str) -> None:
         self._require_handler_running(what)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NoReturn
 
+from bothends.codecs.outbox_rows import OutboxRow
 from bothends.errors import EffectNotAllowed
 from bothends.handling.running.handler_scope import HandlerScope
 from bothends.handling.transactions.delivery import Delivery
@@ -14,9 +15,9 @@ __all__ = ["OnDeadScope"]
 class OnDeadScope(HandlerScope):
     """The scope of an ``on_dead`` function."""
 
-    def _add_emitted_event(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> str:
+    def _make_row(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> OutboxRow:
         """Counts down from -1. A handler counts up from 0, so a redrive that succeeds derives none of these ids."""
-        return super()._add_emitted_event(delivery, -1 - ordinal, event, arguments)
+        return super()._make_row(delivery, -1 - ordinal, event, arguments)
 
     def begin(self) -> NoReturn:
         raise _build_open_transaction_error("begin()")

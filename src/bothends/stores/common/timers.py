@@ -13,7 +13,7 @@ from bothends.stores.common.outbox import columns
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
-__all__ = ["BYTES_MAX", "DUE", "FIRED", "NAMED", "PROBE", "TimerName", "TimerSteps", "due_in_s"]
+__all__ = ["BYTES_MAX", "DUE", "FIRED", "FIRED_ZONE", "NAMED", "PROBE", "TimerName", "TimerSteps", "due_in_s"]
 
 BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies and headers in one batch; its last timer may go beyond."""
@@ -21,7 +21,10 @@ DUE = "due_at > {ago:back_s} and due_at <= {now}"
 NAMED = "source = :source and name = :name"
 PROBE = "(select {age:due_at} from {s}.timers where due_at > {ago:back_s} and due_at < {in:ahead_s} order by due_at limit 1)"
 """The age of the first timer between two times. The range spares the dead index entries on both sides of it."""
-FIRED = FIELDS.replace(" time,", " {at:due_at},")
+FIRED_ZONE = "+00:00"
+"""Ends the time of a timer's event, where ``add`` writes ``Z``. So a relay knows which events a restored backup has had as
+timers."""
+FIRED = FIELDS.replace(" time,", f" replace({{at:due_at}}, 'Z', '{FIRED_ZONE}'),")
 """The values for the outbox's ``FIELDS``. The event's time is when its timer was due, so its age says how late it is."""
 
 _REPLACED = ", ".join(f"{name} = excluded.{name}" for name in (*FIELDS.split(", "), "strict") if name != "source")

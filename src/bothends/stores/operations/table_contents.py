@@ -10,14 +10,17 @@ from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
-__all__ = ["RowKind", "count_contents"]
+__all__ = ["RowKind", "count_contents", "count_lost_contents"]
 
-RowKind = Literal["unpublished", "held", "dead", "delayed", "parked", "dead_letters", "inbox", "effects", "audit", "kept"]
+RowKind = Literal[
+    "unpublished", "held", "dead", "delayed", "parked", "dead_letters", "inbox", "effects", "audit", "kept", "timers"
+]
 
 _ROWS: dict[RowKind, str] = {
     "held": "held where state <> 'dead'",
     "dead": "held where state = 'dead'",
     "delayed": f"delayed where {NOT_WITHDRAWN}",
+    "timers": "timers",
     "parked": "parked",
     "dead_letters": "dead_letters where state = 'open'",
     "inbox": "inbox",
@@ -25,8 +28,19 @@ _ROWS: dict[RowKind, str] = {
     "audit": "audit",
     "kept": "kept where count > 0",
 }
-_KEPT_SINCE = 8
-"""The first version of the tables that has ``kept``."""
+_SINCE: dict[RowKind, int] = {"kept": 8, "timers": 11}
+"""The first version of the tables that has these."""
+
+
+def count_lost_contents(admin: AdminSteps, version: int, to: int) -> Steps[dict[RowKind, int]]:
+    """Counts the rows that matter in those tables which a step from ``version`` down to ``to`` drops."""
+    if to == 0:
+        return (yield from count_contents(admin, version))
+    counts: dict[RowKind, int] = {}
+    for kind, since in _SINCE.items():
+        if to < since <= version:
+            counts[kind] = yield from counted(admin, f"{{s}}.{_ROWS[kind]}")
+    return counts
 
 
 def count_contents(admin: AdminSteps, version: int) -> Steps[dict[RowKind, int]]:
@@ -36,6 +50,6 @@ def count_contents(admin: AdminSteps, version: int) -> Steps[dict[RowKind, int]]
     stopped = events >= COUNT_MAX or not all(row[3] for row in waiting.rows)
     counts: dict[RowKind, int] = {"unpublished": at_least(events, stopped)}
     for kind, rows in _ROWS.items():
-        if kind != "kept" or version >= _KEPT_SINCE:
+        if version >= _SINCE.get(kind, 0):
             counts[kind] = yield from counted(admin, f"{{s}}.{rows}")
     return counts

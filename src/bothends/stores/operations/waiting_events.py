@@ -12,16 +12,20 @@ __all__ = ["count_by_topic"]
 
 
 def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:
-    """Counts the events in the outbox by topic, each up to 10,000: unpublished, held and delayed ones.
+    """Counts the events in the outbox by topic, each up to 10,000: unpublished, held and delayed ones, and timers.
 
     Dead events are not counted, since none is published until an operator acts.
     """
     found = yield admin.waiting(COUNT_MAX, SCAN_MAX)
     stopped = sum(row[1] for row in found.rows) >= COUNT_MAX or not all(row[3] for row in found.rows)
     counts = {str(row[0]): at_least(int(row[1]), stopped) for row in found.rows}
-    for rows in ("{s}.held where state <> 'dead'", f"{{s}}.delayed where {NOT_WITHDRAWN}"):
+    for rows in (
+        "{s}.held where state <> 'dead' order by seq",
+        f"{{s}}.delayed where {NOT_WITHDRAWN} order by seq",
+        "{s}.timers order by due_at",
+    ):
         found = yield admin.sql(
-            f"select topic, count(*) from (select topic from {rows} order by seq limit :cap) counted group by topic",
+            f"select topic, count(*) from (select topic from {rows} limit :cap) counted group by topic",
             cap=COUNT_MAX,
         )
         stopped = sum(count for _, count in found.rows) >= COUNT_MAX

@@ -1,0 +1,67 @@
+"""The timers of a unit test's context, which are in memory and have a clock of their own."""
+
+from __future__ import annotations
+
+import math
+import time
+from datetime import UTC, datetime, timedelta
+
+from bothends.codecs.timer_calls import TimerCall
+from bothends.core.timers import TimerSet, due_and_latest
+
+__all__ = ["RecordsTimers", "UnitTimers"]
+
+_NEVER = (math.inf, math.inf)
+
+
+class UnitTimers:
+    """``waiting`` has the events by name. One that the test has put there itself is never due until it is set."""
+
+    def __init__(self) -> None:
+        self.waiting: dict[str, object] = {}
+        self._times: dict[str, tuple[float, float]] = {}
+        """The due time and the limit, in the order in which they were last set."""
+        self._began_s = time.time()
+        self._passed = timedelta(0)
+
+    @property
+    def _now_s(self) -> float:
+        return self._began_s + self._passed.total_seconds()
+
+    def set(self, call: TimerCall, id: str) -> TimerSet:
+        moved = call.name in self.waiting
+        _, latest_s = self._times.pop(call.name, _NEVER)
+        due_s, _ = self._times[call.name] = due_and_latest(call.times, self._now_s, latest_s if moved else math.inf)
+        self.waiting[call.name] = call.event
+        return TimerSet(id, datetime.fromtimestamp(due_s, UTC), moved)
+
+    def cancel(self, name: str) -> bool:
+        self._times.pop(name, None)
+        return self.waiting.pop(name, None) is not None
+
+    def advance(self, by: timedelta) -> list[object]:
+        if by < timedelta(0):
+            raise ValueError(f"the clock only goes forward, not by {by}")
+        self._passed += by
+        until_s = self._now_s + 1e-6  # sums of seconds are rounded
+        due = [name for name, (due_s, _) in self._times.items() if due_s <= until_s and name in self.waiting]
+        due.sort(key=lambda name: self._times[name][0])
+        for name in due:
+            del self._times[name]
+        return [self.waiting.pop(name) for name in due]
+
+
+class RecordsTimers:
+    """What each recording context has for timers."""
+
+    _unit_timers: UnitTimers
+
+    @property
+    def waiting_timers(self) -> dict[str, object]:
+        """The events of the timers that wait, by name. Put one in before the call, for the handler to move or cancel."""
+        return self._unit_timers.waiting
+
+    def advance(self, by: timedelta) -> list[object]:
+        """Moves the clock of this context's timers forward, ``by`` 0 or more. Returns the events of those that fire, in order.
+        Raises ValueError for a time that goes back."""
+        return self._unit_timers.advance(by)
