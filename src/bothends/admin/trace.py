@@ -39,7 +39,12 @@ CAUSED_MAX = 50
 """Largest number of caused events per handler run that are looked up."""
 _CONSUMERS_MAX = 1_000
 _INBOX = {"p": "processed", "k": "parked", "d": "dead", "x": "discarded"}
-_IN_OUTBOX: dict[str, OutboxTable] = {"outbox": "outbox", "outbox (held)": "held", "outbox (delayed)": "delayed"}
+_IN_OUTBOX: dict[str, OutboxTable] = {
+    "outbox": "outbox",
+    "outbox (held)": "held",
+    "outbox (delayed)": "delayed",
+    "timer": "timers",
+}
 _WITH_CONTENT: dict[str, ContentTable] = {**_IN_OUTBOX, "parked": "parked", "dead letter": "dead_letters"}
 """The tables, by the ``where`` of entries."""
 

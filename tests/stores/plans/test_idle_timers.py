@@ -14,7 +14,7 @@ WAITING = filling.ROWS["timers"][0]
 
 
 def idle_costs(url, monkeypatch, waiting, cancelled):
-    """Returns what the one statement of an idle relay reads that looks at timers, in blocks or steps, in each state of the table."""
+    """Returns, for each state of the table, the blocks or steps of the one statement of an idle relay that reads it."""
     store = open_store(url)
     schema.apply(store)
     if store.dialect.has_server:

@@ -37,8 +37,8 @@ __all__ = [
     "received_sources",
 ]
 
-OutboxTable = Literal["outbox", "held", "delayed"]
-ContentTable = Literal["outbox", "held", "delayed", "parked", "dead_letters"]
+OutboxTable = Literal["outbox", "held", "delayed", "timers"]
+ContentTable = Literal["outbox", "held", "delayed", "timers", "parked", "dead_letters"]
 
 _KEY_EVENTS_MAX = 1_000
 """Largest number of events of one key that are returned from each table and topic."""
@@ -47,6 +47,7 @@ _CONTENT: dict[ContentTable, str] = {
     "outbox": "outbox where id",
     "held": "held where id",
     "delayed": "delayed where id",
+    "timers": "timers where id",
     "parked": "parked where consumer = :consumer and id",
     "dead_letters": "dead_letters where consumer = :consumer and message_id",
 }
@@ -214,6 +215,7 @@ def key_in_all_tables(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
         ("outbox", "id", "key", "time"),
         ("held", "id", "key", "time"),
         ("delayed", "id", "key", "time"),
+        ("timers", "id", "key", "time"),
         ("parked", "id", "record_key", "{at:parked_at}"),
         ("dead_letters", "message_id", "record_key", "{at:at}"),
     ):
