@@ -368,6 +368,10 @@ class ExploredIntake:
         if delivery.outcome is Outcome.DEAD and failure is not None:
             where, refused = self._raised.get(label, (None, False))
             self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, failure.error, where, refused)
+            report = None if delivery.on_dead is None else delivery.on_dead.report
+            if report is not None and report["state"] == "failed":
+                said = f"its on_dead function fails: {report['error']}"
+                self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, said, where, False)
 
     def _drive(self, work: Batch | KeyRetry) -> None:
         """Runs work to its end, on new connections if the database was unavailable."""
