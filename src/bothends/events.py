@@ -30,6 +30,7 @@ __all__ = [
     "describe",
     "event",
     "find_event_type",
+    "has_attribute",
     "is_event_like",
     "is_pydantic",
     "is_topic",
@@ -250,6 +251,11 @@ def queue_of(topic: str) -> str | None:
 def is_event_like(cls: type[Any]) -> bool:
     """Returns whether ``cls`` can be an event's body: a dataclass, a Struct or a pydantic model."""
     return dataclasses.is_dataclass(cls) or issubclass(cls, msgspec.Struct) or is_pydantic(cls)
+
+
+def has_attribute(event: EventType, name: str) -> bool:
+    """Returns whether the events of this type have a field or a property of this name."""
+    return name in _field_names(event.cls, event.type) or hasattr(event.cls, name)
 
 
 def _field_names(cls: Any, type_name: str) -> tuple[str, ...]:

@@ -32,6 +32,7 @@ _SHOWN = {
     "held": "held behind a dead letter",
     "schema": "waits for a newer worker",
     "gap": "waits for an earlier version",
+    "waiting": "waits for its turn",
 }
 
 

@@ -69,7 +69,7 @@ def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, An
     """Returns the parameters that take ``args``. Empty if the call does not fit them, as when a decorator adds an argument."""
     if not args:
         return []
-    signature = _signature(task.func)
+    signature = signature_of(task.func)
     context = [None] * task.takes_context
     try:
         signature.bind(*context, *args, **kwargs)
@@ -79,7 +79,7 @@ def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, An
 
 
 @lru_cache(maxsize=1024)
-def _signature(function: Callable[..., Any]) -> inspect.Signature:
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
     if sys.version_info >= (3, 14):
         from annotationlib import Format
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_origin, overload
 
+from bothends.core.limits import By, Limit, read_field
 from bothends.core.retry import Retry
 from bothends.deprecated.sync_wrappers import runs_coroutines
 from bothends.errors import ConfigError
@@ -61,6 +62,10 @@ class Handler:
     """These two replace the consumer's, whose ``timeout_s`` must be the longest."""
     after_dead: Callable[[Store, Message, Failure], None] | None = None
     """A worker calls it when it has committed a dead letter of this handler. It must neither wait nor raise."""
+    limits: tuple[Limit, ...] = ()
+    """Its limits, besides those of its consumer."""
+    read_value: Callable[[Any, Message, By], object] = read_field
+    """Returns an event's value of a limit's ``by``."""
 
     @property
     def name(self) -> str:
@@ -140,7 +145,9 @@ class HandlerDecorator(Generic[E]):
         effects: bool,
         batch: bool = False,
         pipeline: bool = False,
+        limits: tuple[Limit, ...] = (),
     ) -> None:
+        self._limits = limits
         self._consumer = consumer
         self._event = event
         self._effects = effects
@@ -172,6 +179,7 @@ class HandlerDecorator(Generic[E]):
             effects=self._effects,
             batch=self._batch,
             pipeline=self._pipeline,
+            limits=self._limits,
         )
         if self._effects and not handler.takes_context:
             raise ConfigError(f"{called}: effects=True needs (event, ctx): it calls ctx.begin() itself")

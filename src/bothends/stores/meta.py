@@ -17,6 +17,7 @@ __all__ = [
     "DEBEZIUM",
     "IDENTITY",
     "KEEP",
+    "LIMIT",
     "NOTICE",
     "OLDEST_CODE",
     "OUTBOX_TABLE",
@@ -81,6 +82,8 @@ NOTICE: Final = "notice:"
 """Dated. Before a cause: which process tells people about it."""
 RESTORED: Final = "restored:"
 """Dated. Before a time: the events that waited when the database was restored."""
+LIMIT: Final = "limit:"
+"""Before a limit's name: the numbers that an operator has set, as a JSON object."""
 RETIRED: Final = "retired:"
 """Dated. Before a type of event: a consumer with a handler for it was forgotten."""
 

@@ -185,7 +185,7 @@ class Keys(TypedDict):
 
 
 class Key(TypedDict):
-    state: Literal["parked", "held", "schema", "gap"]
+    state: Literal["parked", "held", "schema", "gap", "waiting"]
     version: str
     waiting: Rows
     held_by: list[DeadLetter]

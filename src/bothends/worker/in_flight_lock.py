@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from bothends.handling.transactions.delivery import Delivery
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.work import Work
 
 __all__ = ["InFlightLock"]
@@ -44,6 +44,10 @@ class InFlightLock:
                 self.on_news(self._in_flight)
 
     # These three are called for each message, and a block costs twice as much.
+
+    def is_stopping(self) -> bool:
+        with self as in_flight:
+            return in_flight.phase is not Phase.RUNNING
 
     def begin(self, work: Work) -> bool:
         with self._lock:

@@ -18,6 +18,7 @@ from bothends.codecs.resent import Resent, find, hidden
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error, text_of
+from bothends.core.limits import Use
 from bothends.core.message_names import cause_of_task, task_of
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import Outcome
@@ -126,6 +127,10 @@ class Delivery(msgspec.Struct, eq=False):
     """Set if it must not run now, although nothing is wrong with it."""
     begin_by_s: float = math.inf
     """The time of ``BatchSizer.clock`` until which a gate lets its run begin."""
+    uses: Sequence[Use] | None = None
+    """Its limits, once they are read."""
+    slot_s: float | None = None
+    """The time of that clock for which it has slots of its limits."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:

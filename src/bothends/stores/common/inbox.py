@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from bothends.events import QUEUE_DELETED
 from bothends.stores.answered import note_start
-from bothends.stores.common.lines import LineSteps
+from bothends.stores.common.limits import LimitSteps
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, Recorded, applications, by_name, recorded
 from bothends.stores.inbox_types import Admitted, Consumed, Entry, Known, OpenRun, RegisteredConsumer
@@ -22,7 +22,7 @@ __all__ = ["InboxSteps"]
 _OPEN_RUNS_MAX = 10_000
 
 
-class InboxSteps(LineSteps):
+class InboxSteps(LimitSteps):
     """Records which messages a consumer has handled, so that each has its effect once. ``consumer`` is the number from
     ``register``: a consumer's row is made once and never changes its number.
 

@@ -82,7 +82,8 @@ class Head(NamedTuple):
 
 
 def longest_waiting(admin: AdminSteps, consumer: int, *, state: str | None, limit: int, cap: int) -> Steps[list[ListedKey]]:
-    """Returns the keys that wait, the longest waiting first. The messages of each are counted up to ``cap``."""
+    """Returns the keys that wait, the longest waiting first, and those in lines last. The messages of each are counted up
+    to ``cap``."""
     its = "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.keyed = k.keyed and p.key = k.key"
     found = yield admin.sql(
         f"""select k.topic, k.keyed, k.key, k.state, {{age:k.since}}, {{at:k.next_at}},
@@ -90,7 +91,7 @@ def longest_waiting(admin: AdminSteps, consumer: int, *, state: str | None, limi
                case when not k.keyed then (select p.type {its} order by p.position limit 1) end,
                case when not k.keyed then (select {of_task("headers", "p")} {its} order by p.position limit 1) end
             from {{s}}.blocked_keys k where k.consumer = :consumer {"" if state is None else "and k.state = :state"}
-            order by k.since limit :limit""",
+            order by k.state = 'waiting', k.since limit :limit""",
         consumer=consumer,
         limit=limit,
         cap=cap,

@@ -17,6 +17,7 @@ from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, mess
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
 from bothends.stores.postgresql.dialect import PostgresqlAdmin, booleans, byteas, put_right, texts, wrong_settings
+from bothends.stores.postgresql.limits import PostgresqlLimits
 from bothends.stores.postgresql.lines import PostgresqlLines
 from bothends.stores.postgresql.pooler import AS_NEW
 from bothends.stores.postgresql.sessions import LIVE_WORKERS
@@ -41,7 +42,7 @@ def _columns(messages: Sequence[StoredMessage]) -> dict[str, Any]:
     return {name: list(column) for name, column in zip(MESSAGE, zip(*map(message_values, messages), strict=True), strict=True)}
 
 
-class PostgresqlInbox(PostgresqlLines, InboxSteps):
+class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
     _connected = WORKER_LIVES
 
     def __init__(self, texts: PostgresqlAdmin) -> None:

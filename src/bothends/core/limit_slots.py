@@ -1,0 +1,112 @@
+"""Gives out the slots of limits: decides which messages run together and when, and which wait in a line.
+
+A rate is one time for each counter, that of its latest slot (the generic cell rate algorithm). A message gets a slot of all
+its limits or of none, so no limit is used up by waiting for another.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from bothends.core.limits import Rate, Use
+
+__all__ = ["AHEAD_MAX_S", "Allotment", "Counter", "Demand", "allot"]
+
+AHEAD_MAX_S = 2.0
+"""No slot is given out earlier than this before its run."""
+_JUMP_S = AHEAD_MAX_S + 1.0
+
+
+class Counter(NamedTuple):
+    """The state of one limit and value. With ``paces``, a thread waits for it; else the message is parked."""
+
+    rate: Rate | None
+    free: float
+    """How many more may run at once."""
+    slot_at: float
+    paces: bool = False
+
+    def find_next_slot(self, now_s: float) -> float:
+        """A latest slot further ahead than possible was given out before the clock was set back, and is forgotten."""
+        if self.rate is None or self.slot_at > now_s + self.rate.burst_s + _JUMP_S:
+            return now_s
+        return max(now_s, self.slot_at + self.rate.spacing_s)
+
+    def find_ready_time(self, now_s: float) -> float:
+        """Returns when the next run may begin; infinity while too many run."""
+        if self.free <= 0:
+            return math.inf
+        return now_s if self.rate is None else max(now_s, self.find_next_slot(now_s) - self.rate.burst_s)
+
+    def count_room(self, now_s: float, until_s: float) -> float:
+        """Returns how many runs may begin until then."""
+        if self.rate is None:
+            return max(0, self.free)
+        slots = (until_s + self.rate.burst_s - self.find_next_slot(now_s)) // self.rate.spacing_s + 1
+        return max(0, min(self.free, slots))
+
+
+class Demand(NamedTuple):
+    """A message that is to run. Those of one ``key`` stay in order."""
+
+    key: Hashable
+    uses: Sequence[Use]
+
+
+@dataclass(slots=True)
+class Allotment:
+    """The first ``decided`` demands run at ``start_s`` in one transaction, except for those in ``refused``."""
+
+    decided: int = 0
+    start_s: float | None = None
+    refused: dict[int, Use] = field(default_factory=dict)
+    slots: dict[str, float] = field(default_factory=dict)
+    """The new latest slot of each counter that was used."""
+    paced_by: tuple[Use, float] | None = None
+    """What stops the next demand, and until when."""
+
+
+def allot(
+    demands: Sequence[Demand], counters: Mapping[str, Counter], now_s: float, *, pace_s: float, grace_s: float
+) -> Allotment:
+    """The first run may begin up to ``pace_s`` from now for a counter that paces, and up to ``grace_s`` for any other. The
+    messages of a transaction run one after another, so together they take one slot of ``running``."""
+    counters = dict(counters)
+    found = Allotment()
+    waiting: dict[Hashable, Use] = {}
+    for number, (key, uses) in enumerate(demands):
+        ready = {use: counters[use.counter].find_ready_time(now_s) for use in uses}
+        pacing = {use: at_s for use, at_s in ready.items() if counters[use.counter].paces}
+        paced_s = max(pacing.values(), default=now_s)
+        latest_s = now_s + pace_s if found.start_s is None else found.start_s
+        allowed_s = max(min(paced_s, latest_s), now_s + grace_s) if found.start_s is None else found.start_s
+        late = [use for use, at_s in ready.items() if at_s > allowed_s and use not in pacing]
+        # The line of one value is better than a line that all values share.
+        if (refusing := waiting.get(key) or max(late, key=lambda use: bool(use.digest), default=None)) is not None:
+            found.refused[number] = waiting[key] = refusing
+        elif paced_s > latest_s:
+            found.paced_by = max(pacing, key=pacing.__getitem__), paced_s
+            break
+        else:
+            if found.start_s is None:
+                gathered_s = [_gather(counters[use.counter], now_s, len(demands) - number) for use in pacing]
+                found.start_s = max([*ready.values(), min([latest_s, *gathered_s]) if pacing else now_s])
+            for use in uses:
+                counter = counters[use.counter]
+                found.slots[use.counter] = max(found.start_s, counter.find_next_slot(now_s))
+                counters[use.counter] = counter._replace(slot_at=found.slots[use.counter])
+        found.decided = number + 1
+    return found
+
+
+def _gather(counter: Counter, now_s: float, wanted: int) -> float:
+    """Returns the time until which waiting for more slots loses none. So a high rate is served in batches."""
+    if counter.rate is None:
+        return math.inf
+    if (next_s := counter.find_next_slot(now_s)) <= now_s:
+        return now_s
+    more = min(wanted - 1, counter.rate.burst_s // counter.rate.spacing_s)
+    return min(next_s, next_s - counter.rate.burst_s + (more + 0.01) * counter.rate.spacing_s) if more else now_s

@@ -1,0 +1,182 @@
+"""Defines limits on how often and how many at once handlers run, and the names under which they are counted."""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
+from datetime import date
+from decimal import Decimal
+from hashlib import sha256
+from typing import Any, NamedTuple, TypeAlias
+from uuid import UUID
+
+from bothends.errors import ConfigError
+
+__all__ = [
+    "LINE_PREFIX",
+    "RUNNING_MAX",
+    "STUCK_S",
+    "Bounds",
+    "By",
+    "Limit",
+    "Rate",
+    "Use",
+    "limits_of",
+    "read_field",
+    "text_of_value",
+]
+
+By: TypeAlias = "str | Callable[..., Any]"
+LINE_PREFIX = "limit:"
+RUNNING_MAX = 10_000
+STUCK_S = 60.0
+"""Seconds, besides the handler's timeout, for which a counter may be unused although it has room and keys wait for it."""
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+_RATE = re.compile(r"([1-9][0-9]{0,8})/([1-9][0-9]{0,4})?(s|m|min|h|d)")
+_UNITS_S = {"s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400}
+_WINDOW_MAX_S = 31 * 86_400
+_LABEL = re.compile(r"[ -~]{1,64}")
+_BURST, _LATE = 0.02, 0.04
+"""Shares of a rate's window by which a run may begin before its slot, and after it. Slots are spaced wider by both, so that no
+sliding window has too many runs."""
+
+
+class Rate(NamedTuple):
+    """At most ``runs`` in any ``window_s`` seconds."""
+
+    runs: int
+    window_s: float
+
+    @classmethod
+    def parse(cls, text: object) -> Rate:
+        """Raises ConfigError."""
+        found = _RATE.fullmatch(text) if isinstance(text, str) else None
+        if found is None or (window_s := int(found[2] or 1) * _UNITS_S[found[3]]) > _WINDOW_MAX_S:
+            raise ConfigError(
+                f"{text!r:.60} is no rate; write a whole number for a time of up to 31 days, such as 100/s, 5/10s, 600/min, "
+                "1000/h or 50/d"
+            )
+        return cls(int(found[1]), float(window_s))
+
+    @property
+    def spacing_s(self) -> float:
+        return (1 + _BURST + _LATE) * self.window_s / self.runs
+
+    @property
+    def burst_s(self) -> float:
+        return _BURST * self.window_s
+
+    @property
+    def late_s(self) -> float:
+        return _LATE * self.window_s
+
+
+class Bounds(NamedTuple):
+    """The numbers of a limit, as they are written. None: no such bound."""
+
+    rate: str | None = None
+    running: int | None = None
+
+    def check(self) -> None:
+        """Raises ConfigError."""
+        if self.rate is None and self.running is None:
+            raise ConfigError("it limits nothing; give a rate such as 100/s, a number for running, or both")
+        if self.rate is not None:
+            Rate.parse(self.rate)
+        if self.running is not None and (type(self.running) is not int or not 1 <= self.running <= RUNNING_MAX):
+            raise ConfigError(f"running is {self.running!r:.60}; give a whole number from 1 to {RUNNING_MAX:,}")
+
+    def replaced_by(self, other: Bounds | None) -> Bounds:
+        """Returns these bounds, with those that ``other`` has in their place."""
+        return self if other is None else Bounds(other.rate or self.rate, other.running or self.running)
+
+    def describe(self) -> str:
+        return ", ".join(filter(None, [self.rate, f"{self.running} running" if self.running else None]))
+
+
+@dataclass(frozen=True)
+class Limit:
+    """Limits the runs of all handlers that are given a limit of this name, on all workers of one database.
+
+    A message that is over a limit waits at no attempt, and later messages of its key wait behind it.
+
+    Args:
+        name: 1 to 100 letters, digits, ``.``, ``_`` and ``-``.
+        rate: Most runs in any such time, of up to 31 days: ``100/s``, ``5/10s``, ``600/min``, ``1000/h``, ``50/d``. They are
+            spread evenly, and reach up to 94 % of it. Each attempt counts, and each message of a batch handler's call.
+        running: Most runs at once, 1 to 10,000.
+        by: A field of the event, or a function of it. Each value then has the whole limit for itself. A value is a text, a
+            number, a UUID, a date, an enum's member or None; with any other, or if the function raises, the message is dead.
+
+    Raises:
+        ConfigError: For a wrong name, rate or number, and if neither ``rate`` nor ``running`` is given.
+    """
+
+    name: str
+    _: KW_ONLY
+    rate: str | None = None
+    running: int | None = None
+    by: By | None = None
+
+    def __post_init__(self) -> None:
+        name: object = self.name
+        by: object = self.by
+        if not isinstance(name, str) or not _NAME.fullmatch(name):
+            raise ConfigError(f"{name!r:.120} is no name for a limit; use 1 to 100 letters, digits, '.', '_' and '-'")
+        try:
+            Bounds(self.rate, self.running).check()
+        except ConfigError as error:
+            raise ConfigError(f"limit {name}: {error}") from None
+        if not (by is None or callable(by) or (isinstance(by, str) and by.isidentifier())):
+            raise ConfigError(f"limit {name}: by={by!r:.60} is no field's name; give one, or a function of the event")
+
+
+class Use(NamedTuple):
+    """A limit as it applies to one message. ``digest`` stands for the value of ``by``, and ``label`` is that value if operators
+    may see it."""
+
+    limit: str
+    digest: str = ""
+    label: str = ""
+
+    @classmethod
+    def of_value(cls, limit: str, text: str, *, is_secret: bool) -> Use:
+        digest = sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:32]
+        return cls(limit, digest, "" if is_secret or not _LABEL.fullmatch(text) else text)
+
+    @classmethod
+    def of_line(cls, line: str) -> Use:
+        return cls(*line.removeprefix(LINE_PREFIX).split(":", 2))
+
+    @property
+    def counter(self) -> str:
+        """The name under which its runs are counted."""
+        return f"{self.limit}:{self.digest}"
+
+    @property
+    def line(self) -> str:
+        return f"{LINE_PREFIX}{self.limit}:{self.digest}:{self.label}"
+
+
+def limits_of(where: str, given: object) -> tuple[Limit, ...]:
+    """Returns the limits of an option ``limit``. Raises ConfigError."""
+    found = given if isinstance(given, Sequence) and not isinstance(given, str) else () if given is None else (given,)
+    if not all(isinstance(one, Limit) for one in found):
+        raise ConfigError(f"{where}: limit={given!r:.80} is no Limit, nor a list of them; write Limit('name', rate='100/s')")
+    return tuple(found)
+
+
+def read_field(event: object, message: object, by: By) -> object:
+    """Returns an event's value of ``by``. A tombstone has no fields."""
+    return getattr(event, by, None) if isinstance(by, str) else by(event)
+
+
+def text_of_value(value: object) -> str:
+    """Returns a text that is the same in every process, so 7 and "7" are one value. Raises TypeError."""
+    if isinstance(value, enum.Enum):
+        value = value.value
+    if not (value is None or isinstance(value, str | int | float | Decimal | UUID | date)):
+        raise TypeError(f"its value is of type {type(value).__name__}; give a text, a number, a UUID, a date or None")
+    return "" if value is None else str(value)

@@ -1,0 +1,76 @@
+"""Finds the limits of a consumer, and refuses those that could not work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Protocol
+
+from bothends.core.limits import Bounds, Limit
+from bothends.errors import ConfigError
+from bothends.events import has_attribute
+from bothends.service.handlers import Handler
+
+__all__ = ["check_limits_agree", "check_limits_of_handler", "declared_limits", "pacing_limits"]
+
+
+class Limited(Protocol):
+    """The attributes of a ``Consumer`` that these functions read."""
+
+    limits: tuple[Limit, ...]
+    handlers: dict[str, Handler]
+    at_most_once: bool
+
+    @property
+    def name(self) -> str: ...
+
+
+def _list_handlers(consumer: Limited) -> list[Handler]:
+    return [one for handler in consumer.handlers.values() for one in handler.variants or (handler,)]
+
+
+def _list_limits(consumer: Limited) -> Iterator[Limit]:
+    yield from consumer.limits
+    for handler in _list_handlers(consumer):
+        yield from handler.limits
+
+
+def declared_limits(consumer: Limited) -> dict[str, Limit]:
+    """Returns the limits of the consumer and of all its handlers, by name."""
+    return {limit.name: limit for limit in _list_limits(consumer)}
+
+
+def pacing_limits(consumer: Limited) -> set[str]:
+    """Returns the names of the limits that apply alike to all messages of the consumer."""
+    handlers = _list_handlers(consumer)
+    return {
+        limit.name
+        for limit in _list_limits(consumer)
+        if limit.by is None and (limit in consumer.limits or all(limit in handler.limits for handler in handlers))
+    }
+
+
+def check_limits_of_handler(consumer: Limited, handler: Handler) -> None:
+    """Raises ConfigError if the handler's messages could not wait, or lack a field."""
+    for limit in (*consumer.limits, *handler.limits):
+        where = f"consumer {consumer.name}, limit {limit.name}"
+        if consumer.at_most_once:
+            raise ConfigError(f"{where}: with at_most_once a stop would lose the messages that wait; remove one of the two")
+        if isinstance(limit.by, str) and not has_attribute(handler.event, limit.by):
+            raise ConfigError(
+                f"{where}: by={limit.by!r} is no attribute of {handler.event.cls.__qualname__}; correct it, or give the limit "
+                "only to the handlers whose events have it"
+            )
+
+
+def check_limits_agree(consumers: Iterable[Limited]) -> None:
+    """Raises ConfigError if two limits of one name differ in more than where they read their value."""
+    first: dict[str, tuple[str, str]] = {}
+    for consumer in consumers:
+        for limit in _list_limits(consumer):
+            said = Bounds(limit.rate, limit.running).describe() + ("" if limit.by is None else " for each value")
+            other, other_said = first.setdefault(limit.name, (consumer.name, said))
+            if said != other_said:
+                raise ConfigError(
+                    f"the limit {limit.name} is {other_said} at {other}, and {said} at {consumer.name}; declare it once and "
+                    "use it in both places, or give each a name of its own"
+                )

@@ -1,0 +1,89 @@
+"""What a limit accepts, and how its slots are given out."""
+
+import enum
+import math
+import random
+import uuid
+
+import pytest
+
+from bothends.core.limit_slots import Counter, Demand, allot
+from bothends.core.limits import Limit, Rate, Use, text_of_value
+from bothends.errors import ConfigError
+
+NOW = 1_800_000_000.0
+API, ANNA, BEN = Use("api"), Use("tenant", "a"), Use("tenant", "b")
+
+
+@pytest.mark.parametrize(
+    ("text", "rate"), [("100/s", (100, 1)), ("5/10s", (5, 10)), ("6/min", (6, 60)), ("1/31d", (1, 2678400))]
+)
+def test_a_rate_is_a_number_for_a_time(text, rate):
+    assert Rate.parse(text) == rate
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        *({"rate": rate} for rate in ("0/s", "1.5/s", "10", "10/s\n", "10/0s", "1/32d", "١/s", 10, "")),
+        *({"running": running} for running in (0, -1, 10_001, True, 2.0, "3")),
+        {},
+        {"rate": "1/s", "by": "a.b"},
+        {"rate": "1/s", "by": 7},
+    ],
+    ids=repr,
+)
+def test_a_wrong_limit_is_refused_by_its_name(given):
+    with pytest.raises(ConfigError, match=r"^limit api: "):
+        Limit("api", **given)
+
+
+def test_values_are_the_same_in_every_process_and_odd_ones_are_not_shown():
+    plan = enum.Enum("Plan", {"FREE": 7})
+    assert {text_of_value(value) for value in (7, "7", plan.FREE)} == {"7"}
+    assert text_of_value(uuid.UUID(int=1)).endswith("01")
+    with pytest.raises(TypeError):
+        text_of_value(object())
+    for text in ("a:b", "x" * 10_000, "\0", "\ud800", ""):
+        use = Use.of_value("tenant", text, is_secret=False)
+        assert Use.of_line(use.line) == use
+        assert use.label == (text if text == "a:b" else "")
+
+
+@pytest.mark.parametrize("text", ["1/s", "10/s", "333/s", "100/min"])
+@pytest.mark.parametrize("paces", [False, True])
+def test_no_sliding_window_has_too_many_runs_although_they_begin_late(text, paces):
+    rate, chance = Rate.parse(text), random.Random(text)
+    now_s, slot_at, runs = NOW, 0.0, []
+    while len(runs) < 6 * rate.runs + 20:
+        demands = [Demand(key, [API]) for key in range(chance.choice([1, 50]))]
+        found = allot(demands, {API.counter: Counter(rate, math.inf, slot_at, paces)}, now_s, pace_s=2.0, grace_s=0.0)
+        slot_at = found.slots.get(API.counter, slot_at)
+        runs += [found.start_s + chance.choice([0, rate.late_s * 0.99]) for _ in range(found.decided - len(found.refused))]
+        now_s += chance.random() * rate.burst_s / 2
+    runs.sort()
+    assert min(later - earlier for earlier, later in zip(runs, runs[rate.runs :], strict=False)) >= rate.window_s
+    assert len(runs) / (runs[-1] - runs[0]) >= 0.9 * rate.runs / rate.window_s
+
+
+def test_a_message_takes_all_its_slots_or_none_and_its_key_waits_with_it():
+    counters = {
+        API.counter: Counter(Rate(1000, 1.0), math.inf, 0.0),
+        ANNA.counter: Counter(None, 0, 0.0),
+        BEN.counter: Counter(None, 1, 0.0),
+    }
+    demands = [Demand(1, [ANNA, API]), Demand(1, [BEN, API]), Demand(2, [BEN, API])]
+    found = allot(demands, counters, NOW, pace_s=2.0, grace_s=0.0)
+    assert (found.decided, found.refused) == (3, {0: ANNA, 1: ANNA})
+    assert found.slots == {API.counter: NOW, BEN.counter: NOW}
+
+
+def test_no_slot_is_given_out_far_ahead():
+    counters = {API.counter: Counter(Rate(1, 3600.0), math.inf, NOW, paces=True)}
+    found = allot([Demand(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0)
+    assert (found.decided, found.slots) == (0, {})
+    assert found.paced_by == (API, pytest.approx(NOW + 3600 * 1.04, abs=0.01))
+
+
+def test_a_clock_that_was_set_back_stops_nothing():
+    assert Counter(Rate(10, 1.0), math.inf, NOW + 30 * 86_400).find_ready_time(NOW) == NOW
