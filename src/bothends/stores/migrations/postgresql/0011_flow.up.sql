@@ -64,6 +64,23 @@ create table {s}.outages (
     primary key (consumer, handler)
 );
 
+-- An operator may now change single rows of the outbox. A publication of updates or deletes, as one of all tables is, refuses
+-- that without a replica identity. Where there is no such publication, the outbox is not locked.
+do $$
+declare
+    child regclass;
+begin
+    for child in
+        select c.oid from pg_inherits i join pg_class c on c.oid = i.inhrelid join pg_namespace n on n.oid = c.relnamespace
+        where i.inhparent = '{s}.outbox'::regclass and c.relreplident in ('d', 'n') and exists (
+            select from pg_publication_tables t join pg_publication p using (pubname)
+            where (p.pubupdate or p.pubdelete) and t.schemaname = n.nspname and t.tablename in (c.relname, 'outbox'))
+        order by c.relname
+    loop
+        execute 'alter table ' || child::text || ' replica identity full';
+    end loop;
+end $$;
+
 -- Workers and relays use the new tables, so each role gets on them what it has on runs or on relays.
 do $$
 declare
