@@ -91,6 +91,20 @@ def test_the_caller_of_a_dead_command_gets_its_failure_too() -> None:
         assert h.settle().published(Rejected) == [Rejected("p1", "not_covered")]
 
 
+def test_its_timers_count_only_if_it_returns() -> None:
+    def remind(ready: Ready, ctx: Context[Any]) -> None:
+        ctx.timers.set(Rejected(ready.parcel, "late"), name=ready.parcel, after=timedelta(hours=1))
+        assert ready.parcel == "plain"
+
+    service = delivery(remind)
+    with Harness(service) as h:
+        session = h.session()
+        for parcel in ("odd", "plain"):
+            service.outbox.add(session, Ready(parcel))
+        session.commit()
+        assert h.settle().advance(timedelta(hours=2)).settle().published(Rejected) == [Rejected("plain", "late")]
+
+
 def test_each_dead_run_of_a_job_gets_its_call() -> None:
     service = Service("delivery")
     service.job("sweep", every=timedelta(hours=1))(refuse)
