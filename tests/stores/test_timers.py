@@ -16,6 +16,7 @@ from bothends import EventNotAwaited, InvalidEvent, MissingKey, NoTransaction, S
 from bothends.admin.health import of_outbox
 from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.schema import losses
+from bothends.admin.trace import trace
 from bothends.core import timers as rules
 from bothends.relay.timer_firing import RETRY_S, TimerFiring
 from bothends.stores import open_store
@@ -121,6 +122,7 @@ async def test_each_handle_sets_moves_and_cancels_in_its_transaction(opened, ser
 def test_the_last_event_fires_once_and_the_name_is_then_free(bench):
     bench.set(Remind("1"), after=HOUR)
     last = bench.set(Remind("2"), after=2 * HOUR, correlation_id="c", topic="other")
+    assert [entry["where"] for entry in bench.run(trace(bench.store.admin, last.id))] == ["timer"]
     assert (bench.fire(HOUR), bench.fire(HOUR), bench.fire(HOUR)) == (0, 1, 0)
     assert bench.sql("select id, topic, key, attributes from {s}.outbox") == [(last.id, "other", b"2", '{"correlationid":"c"}')]
     assert bench.cancel() is False, "a timer has fired and was cancelled"

@@ -1,7 +1,15 @@
 """Events that do not simply go through. Ordinary ones follow every step."""
 
-from tests.histories.application import FOR_GOOD, FOR_NOW, INBOX_KEEP_S
+import sys
+import time
+from contextlib import closing
+from datetime import timedelta
+
+from bothends.stores import open_store
+from bothends.stores.steps import Sql
+from tests.histories.application import CLASS_OF, FOR_GOOD, FOR_NOW, INBOX_KEEP_S, MODULE
 from tests.histories.clock import HOUR_S
+from tests.histories.ledger import Event
 from tests.histories.steps.step import require, step
 
 
@@ -41,3 +49,21 @@ def retried_events(world):
 def delayed_events(world):
     """Their delay is longer than the inbox's memory."""
     world.traffic(delay_s=INBOX_KEEP_S + HOUR_S)
+
+
+@step
+def timers(world):
+    """Each is moved to an hour from now, and its twin is cancelled. The ledger knows only the events that must fire."""
+    named = sys.modules[MODULE].shop.timers
+    with closing(open_store(world.ground.urls["shop"]).connect()) as connection:
+        connection.begin()
+        for type_, make in CLASS_OF.items():
+            label = f"{type_}-{len(world.ledger.events) + 1}"
+            connection.execute(Sql(f"insert into orders values ('{label}')"))
+            for name in (label, "twin"):
+                named.set(connection.driver, make("key-1", "withdrawn"), name=name, after=timedelta(0))
+            moved = named.set(connection.driver, make("key-1", label), name=label, after=timedelta(seconds=HOUR_S))
+            assert (moved.moved, named.cancel(connection.driver, "twin")) == (True, True)
+            world.ledger.events[moved.id] = Event(label, type_, time.time() + HOUR_S)
+        connection.commit()
+    world.note(f"timers are set for the events up to {len(world.ledger.events)}")
