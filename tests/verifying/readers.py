@@ -26,6 +26,7 @@ _READ_NO_RECORDS = (
     "demo",
     "plan",
     "contracts",
+    "scheduled show",
     "schema sql",
     "topics resources",
 )
