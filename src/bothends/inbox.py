@@ -10,6 +10,7 @@ from contextlib import closing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec, TypeVar, get_type_hints
 
+from bothends.codecs import erased
 from bothends.codecs.json import body_hash, codec_for, encode
 from bothends.codecs.outbox_rows import check_text
 from bothends.config.resolving import need_database, resolve
@@ -346,6 +347,8 @@ def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:
 
 def _reading(key: MarkerKey, kind: Any, markers: MarkerSteps, *, optional: bool = False) -> Steps[Any]:
     known = yield from markers.read(key)
+    if known is not None and known.result == erased.RESULT:
+        raise NoResult(f"{key.consumer} has handled {key.id!r}, and an operator has erased its result; go on without it")
     if known is not None and known.result is not None:
         return codec_for(kind).decode(known.result)
     if optional:

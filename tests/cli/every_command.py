@@ -332,6 +332,7 @@ def _serve(tour: _Tour) -> None:
 
 def _clear_up(tour: _Tour) -> None:
     stock = f"{tour.name}.stock"
+    assert tour("erase", "--key", "skip", "--unhandled", "--yes")["erased"]
     assert tour("consumers reset", stock, "--to", "earliest", "--yes")["dropped"]
     assert tour("consumers reset", stock, "--to", "latest", "--yes")["moves"]
     assert tour("consumers reset", stock, "--to", "2020-01-01T00:00:00Z", "--yes")["moves"]

@@ -10,6 +10,8 @@ from tests.histories.clock import DAY_S, HOUR_S
 
 MODULE = "histories_application"
 RETENTION_S, INBOX_KEEP_S, OUTBOX_KEEP_S = 7 * DAY_S, 9 * DAY_S, 30 * DAY_S
+KEYS = ("key-1", "key-4")
+"""They are in different partitions."""
 TOPIC_OF = {"placed": "orders", "cancelled": "orders", "noted": "orders", "paid": "payments", "disputed": "payments"}
 TYPE_OF = {
     "reserve": "placed",

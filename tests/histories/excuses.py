@@ -27,6 +27,7 @@ class Excuse(Enum):
     PURGED = "Until then, and for at most 30 days, purges keep the consumer's inbox rows from the time of the loss on."
     SKIPPED = "skipped, and never handled"
     DISCARDED = "Close dead letters: their messages will not be handled"
+    ERASED = "They find nothing to send, also those of earlier releases."
     DISMISSED = "Give up a consumer's missing events and manifests"
     BEFORE_A_DISMISSAL = "*Verified from* moves behind a dismissed manifest"
     NOT_KEPT = "Without that option, bothends is only as durable as your broker."
@@ -153,6 +154,20 @@ def discarded(world, consumer, event):
     """The event has reached the consumer after all, so this replaces an earlier excuse."""
     there = world.effects()
     world.ledger.given_up |= {one: Excuse.DISCARDED for one in effects_of([event], consumer.handlers) if one not in there}
+
+
+def erased(world, events, given_up):
+    """``events`` are all of the key. A missing effect is excused only if the command has named its event. The others cannot be
+    resent after a restore, nor to a handler of a later release."""
+    there = world.effects()
+    named = effects_of(given_up, TYPE_OF)
+    for event in events:
+        event.is_kept = False
+    world.ledger.given_up |= {
+        one: Excuse.ERASED
+        for one in effects_of(events, TYPE_OF)
+        if one in named or one in there or one in world.ledger.given_up or not world.release.consumer_of(one[1])
+    }
 
 
 def dismissed(world, consumer, named, verified_from):

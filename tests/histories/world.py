@@ -10,14 +10,12 @@ from bothends import ConfigError
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
 from tests.histories import application, commands, excuses, wiring
-from tests.histories.application import CLASS_OF, TABLES, TOPIC_OF, Release
+from tests.histories.application import CLASS_OF, KEYS, TABLES, TOPIC_OF, Release
 from tests.histories.faults import Fault
 from tests.histories.ledger import Event, Ledger
 from tests.histories.processes import Process
 
 _READING = {"status", "health", "list", "show", "check"}
-_KEYS = ("key-1", "key-4")
-"""They are in different partitions."""
 _ROUNDING_S = 0.001
 _START_S = 3
 """How long a process takes to start."""
@@ -107,7 +105,7 @@ class World:
                 label = f"{type_}-{number}"
                 delay = timedelta(seconds=delay_s) if delay_s else None
                 connection.execute(Sql(f"insert into orders values ('{label}')"))
-                happened = CLASS_OF[type_](_KEYS[number % len(_KEYS)], label)
+                happened = CLASS_OF[type_](KEYS[number % len(KEYS)], label)
                 id = self._code.shop.outbox.add(connection.driver, happened, delay=delay)
                 self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s)
                 if failure is not None:

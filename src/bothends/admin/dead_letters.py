@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from bothends.asking.reply_rows import is_over
+from bothends.codecs import erased
 from bothends.codecs.requests import FAILED, REPLY_TO, Failed, Reply
 from bothends.core.display import shown
 from bothends.message import Record
@@ -92,6 +93,8 @@ def _lapse(admin: AdminSteps, letter: DeadLetter) -> Steps[str | None]:
 
 def _ended(letter: DeadLetter, changed_at: str) -> str | None:
     match letter.state:
+        case "done" if letter.error == erased.ERROR:
+            return f"{changed_at}: closed, and erased since"
         case "done":
             how = f"the run after redrive {letter.redrives} succeeded" if letter.redrives else "it was handled without one"
             return f"{changed_at}: {how}"

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from bothends.admin.console import Console
 from bothends.admin.dead_letters import record_of
 from bothends.asking.reply_rows import reply_row
-from bothends.codecs.requests import REPLY_TO, failure
+from bothends.codecs.requests import REPLY_TO, Reply, failure
 from bothends.config.resolving import need_source
 from bothends.core.capped_counts import at_least, with_capped
 from bothends.core.content_hash import content_hash
@@ -28,7 +28,7 @@ from bothends.stores.operations.start_markers import crashed_with
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
-__all__ = ["advance", "keys", "later_versions", "receiver_of", "record_of_head", "replace", "retry", "show", "skip"]
+__all__ = ["advance", "answer", "keys", "later_versions", "receiver_of", "record_of_head", "replace", "retry", "show", "skip"]
 
 _SKIPPED = failure("skipped", "an operator has skipped the request")
 _STATES = {"retrying": "parked"}
@@ -167,7 +167,11 @@ def skip(
             yield from key_rows.end_lease(admin, found.queue)
             yield from key_rows.void_markers(admin, crashed)  # or a redrive would be charged with these crashes
             moved = yield from _give_up(admin, found.queue, head)
-            said = [f"its first message is dead letter {moved} now", (yield from _answer(admin, moved, receiver)), *said]
+            said = [
+                f"its first message is dead letter {moved} now",
+                (yield from answer(admin, moved, receiver, _SKIPPED)),
+                *said,
+            ]
     yield from key_rows.go_on(admin, found.queue)
     yield from audit(
         admin,
@@ -179,7 +183,7 @@ def skip(
     return "; ".join(filter(None, said))
 
 
-def _answer(admin: AdminSteps, letter: int, receiver: Receiver | None) -> Steps[str]:
+def answer(admin: AdminSteps, letter: int, receiver: Receiver | None, reply: Reply) -> Steps[str]:
     """Adds the reply to a dead letter that is a request, and says so."""
     id_, type_, pairs, now = yield from dead_letter_rows.envelope_of(admin, letter)
     if REPLY_TO not in (headers := dict(pairs)):
@@ -190,7 +194,7 @@ def _answer(admin: AdminSteps, letter: int, receiver: Receiver | None) -> Steps[
         return ""
     source = receiver.declared.service.source
     allowed = receiver.declared.reply_to
-    if (row := reply_row(id_, headers, _SKIPPED, source=source, allowed=allowed, now=now)) is None:
+    if (row := reply_row(id_, headers, reply, source=source, allowed=allowed, now=now)) is None:
         return "its caller's address gets no replies"
     yield from receiver.outbox.add([row])
     return "its caller is told that it has failed"

@@ -26,6 +26,7 @@ __all__ = [
     "DatabaseId",
     "Expires",
     "Features",
+    "KeepsUnread",
     "Outgoing",
     "Partition",
     "Publisher",
@@ -361,6 +362,15 @@ class Expires(Protocol):
     def expire(self, keep_going: Callable[[], bool]) -> None:
         """Removes the expired records of all topics, in short steps while ``keep_going()``. Any thread may call it. Raises
         PublishError."""
+        ...
+
+
+@runtime_checkable
+class KeepsUnread(Protocol):
+    """A broker that removes no record before every group has read it. So its ``window`` has no limit."""
+
+    def keeps_read_s(self) -> float | None:
+        """Returns the age in seconds from which it removes those that are read. None: never."""
         ...
 
 

@@ -422,6 +422,9 @@ class EmbeddedBroker(LogBroker):
     def open_records(self) -> FileLog:
         return FileLog(self._path, self._keep_s, self._watcher)
 
+    def keeps_read_s(self) -> float | None:
+        return self._keep_s
+
     def expire(self, keep_going: Callable[[], bool]) -> None:
         if os.path.exists(self._path):
             with contextlib.closing(self.open_records()) as log:

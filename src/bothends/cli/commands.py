@@ -36,6 +36,7 @@ _COMMANDS = {
     "health": "status",
     "init": "init",
     "purge": "purge",
+    "erase": "erase",
     "check": "check",
     "demo": "demo",
     "web": "web",

@@ -19,6 +19,7 @@ from itertools import islice
 from typing import Literal
 
 from bothends.brokers.contract import Broker
+from bothends.codecs import erased
 from bothends.codecs.cloudevents import is_name
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers
@@ -86,6 +87,8 @@ def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[
     Raises Refused, before it has changed anything, if ``refusal`` has a reason.
     """
     letter = yield from locked(admin, letter_id)
+    if letter.error == erased.ERROR:
+        raise Refused(f"dead letter {letter_id} is erased, so it cannot be redriven; have its producer send a new event")
     if letter.state in ("redriven", "done"):
         return "already_waiting" if letter.state == "redriven" else "already_done"
     if why := (yield from refusal(admin, letter, decisions or {}, lock=True)):

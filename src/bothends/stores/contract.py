@@ -35,6 +35,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
 from bothends.core.risks import Risk
 from bothends.errors import ConfigError
 from bothends.stores.common.effects import EffectSteps
+from bothends.stores.common.erasure import ErasureSteps
 from bothends.stores.common.held import HeldSteps
 from bothends.stores.common.hosts import HostSteps
 from bothends.stores.common.inbox import InboxSteps
@@ -182,6 +183,7 @@ class Store(ABC):
         self.markers = MarkerSteps(admin)
         self.sessions = SessionSteps()
         self.running = RunningSteps(admin)
+        self.erasure = ErasureSteps()
         self.groups = GroupRows(admin)
         self.hosts = HostSteps(self)
 

@@ -19,9 +19,9 @@ from bothends.core.lanes import LANES
 from bothends.errors import ConfigError
 from bothends.repairs.audit import Actor, audit
 from bothends.repairs.errors import Refused
-from bothends.stores import Store, dated_rows, kept_events, meta
+from bothends.stores import Store, kept_events
 from bothends.stores.connection import Connection
-from bothends.stores.operations.resends import release_lease
+from bothends.stores.operations.resends import LEASE_S, release_lease, try_lease
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.system.processes import lives, this_process
@@ -32,8 +32,6 @@ __all__ = ["RATE", "ResendOptions", "resend"]
 
 RATE = 1_000.0
 _ROWS_MAX, _BYTES_MAX = 500, 4 * 1024 * 1024
-_LEASE_S = 30.0
-"""Seconds for which a silent command retains the lease that lets one resend run at a time."""
 _NAMES_MAX = 20
 
 
@@ -102,11 +100,8 @@ def resend(
 
 def _take_lease(store: Store, name: str) -> Steps[None]:
     """Two resends at once could let one's later event of a key overtake the other's earlier one, after its probes."""
-    yield from store.admin.lock(meta.RESENDING)
-    for row in (yield from dated_rows.read(store.admin, meta.RESENDING, 1)):
-        if row.fields[0] != name and row.age_s < _LEASE_S and lives(row.fields[1]) is not False:
-            raise Refused("another resend of this outbox is running; wait until it has ended")
-    yield from dated_rows.write(store.admin, meta.RESENDING, [name, this_process()])
+    if not (yield from try_lease(store.admin, name)):
+        raise Refused("another resend of this outbox is running; wait until it has ended")
 
 
 def _take_lanes(store: Store, connection: Connection) -> int:
@@ -118,7 +113,7 @@ def _take_lanes(store: Store, connection: Connection) -> int:
             name="resend",
             pid=os.getpid(),
             host=socket.gethostname()[:255],
-            lease_s=_LEASE_S,
+            lease_s=LEASE_S,
             former=None,
             process=this_process(),
         )
@@ -137,7 +132,7 @@ def _add_copies(store: Store, name: str, me: int | None, rows: Sequence[OutboxRo
     yield from _take_lease(store, name)
     if me is None:
         yield from (store.messages if by_message else store.outbox).add(rows)
-    elif (yield from store.relay.leases.renew(me, lease_s=_LEASE_S, state="ok", detail="")):
+    elif (yield from store.relay.leases.renew(me, lease_s=LEASE_S, state="ok", detail="")):
         yield from kept_events.put_first(store.admin, rows)
     else:
         raise Refused("the command stood still for too long, and a relay has begun; run it again")

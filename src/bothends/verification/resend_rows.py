@@ -14,7 +14,7 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.resent import Resent
 from bothends.core.times import rfc3339
 from bothends.ids import uuid7
-from bothends.relay.records import SOURCE, added_at, outgoing
+from bothends.relay.records import ID, SOURCE, added_at, outgoing
 from bothends.repairs.errors import Refused
 from bothends.stores import Store, kept_events
 from bothends.stores.resend_plan import Planned, ResendPlan
@@ -39,7 +39,8 @@ def make_copies(store: Store, run: Run, selection: ResendSelection, common: Rese
         if (page_rows := run(kept_events.events_of(store.admin, [page])).get(page)) is None:
             raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
         for place, event in events:
-            row = tuple(page_rows[event.position])
+            if (row := _find_in_page(page_rows, event)) is None:
+                continue
             # A relay may have published it, and died, long before it was kept.
             header = replace(common, first=min(event.first, added_at(row)), overtaken=event.first < selection.whole_since)
             later = _split_for_headers(plan.later(event, place)) if event.key is not None else iter(())
@@ -54,6 +55,14 @@ def make_copies(store: Store, run: Run, selection: ResendSelection, common: Rese
             yield _make_copy(
                 row, replace(header, overtaken=True) if count is None else replace(header, place=place, probes=count)
             )
+
+
+def _find_in_page(rows: list[list[Any]], event: Planned) -> tuple[Any, ...] | None:
+    """Returns None for an event that was erased after it was chosen. The later ones of its page have moved up then."""
+    for position in range(min(event.position, len(rows) - 1), -1, -1):
+        if rows[position][ID].decode(errors="replace") == event.id:
+            return tuple(rows[position])
+    return None
 
 
 def _make_probes(

@@ -4,6 +4,7 @@ import time
 from datetime import UTC, datetime
 
 from tests.histories import excuses, oracle, repairs
+from tests.histories.application import KEYS
 from tests.histories.clock import MINUTE_S
 from tests.histories.steps.step import require, step
 
@@ -83,6 +84,17 @@ def skip(world):
     require(keys)
     for key in keys:
         world.change("keys", "skip", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])
+
+
+@step
+def erase(world):
+    """One of the two keys, with all that is unhandled. Relays are stopped for it, as the guide says."""
+    with world.stopped(workers=False):
+        answer = world.change("erase", "--key", KEYS[0], "--unhandled")
+    if answer and answer["erased"]:
+        events = world.ledger.events
+        of_key = [one for one in events.values() if int(one.label.rpartition("-")[2]) % len(KEYS) == 0]
+        excuses.erased(world, of_key, [events[one["id"]] for one in answer["given_up"] if one["id"] in events])
 
 
 @step

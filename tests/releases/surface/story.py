@@ -366,6 +366,8 @@ def _repairing(found: Documents, letters: dict[str, dict]) -> None:
         "consumers reset shop.stock --to earliest --dry-run",
         "consumers forget shop.loop --dry-run",
         "consumers forget shop.loop",
+        "erase --key discarded --dry-run",
+        "erase --key discarded --unhandled",
         "purge",
         "topics delete shop.events",
     ):

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal
 
+from bothends.codecs import erased
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.core.effect_states import EffectMove, EffectState, next_move, pause_s
@@ -300,6 +301,11 @@ def _encode_result(codec: Codec, value: Any, name: str) -> bytes:
 
 
 def _require_stored_result(row: EffectRow | None, name: str) -> bytes:
+    if row is not None and row.result is None and row.error == erased.ERROR:
+        raise Permanent(
+            f"{name!r} was called before, and an operator has erased its result; it is not called again: discard this message",
+            reason="erased",
+        )
     if row is None or row.result is None:
         raise LookupError(f"the result of ctx.once({name!r}) is missing in the effects table: find out what deletes its rows")
     return bytes(row.result)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from bothends.codecs import erased
 from bothends.codecs.requests import FAILED, Reply
 from bothends.errors import PayloadConflict
 from bothends.stores.dialect import SqlTexts
@@ -61,11 +62,11 @@ def ended_requests(texts: SqlTexts, source: str, ids: Sequence[str]) -> Steps[di
 
 def record_reply(texts: SqlTexts, source: str, id: str, reply: Reply) -> Steps[bool]:
     """Inside. Counts a reply, and stores the first one. Only a failure is ever replaced, by the answer that comes after an
-    operator has redriven the request. Returns False if there is no such request."""
+    operator has redriven the request. An erased reply is not. Returns False if there is no such request."""
     found = yield from texts.change_returning(
-        f"update {{s}}.requests set replies = replies + 1 {_ONE}", returning="reply_type", id=id, source=source
+        f"update {{s}}.requests set replies = replies + 1 {_ONE}", returning="reply_type, reply", id=id, source=source
     )
-    if found.rows and (found.rows[0][0] is None or found.rows[0][0] == FAILED != reply.type):
+    if any(kind is None or (kind == FAILED != reply.type and body != erased.REPLY.body) for kind, body in found.rows):
         yield texts.change(
             f"update {{s}}.requests set replied_at = {{now}}, reply_type = :type, reply_version = :version, reply = :body "
             f"{_ONE}",

@@ -2,11 +2,25 @@
 
 from __future__ import annotations
 
-from bothends.stores import meta
-from bothends.stores.dialect import SqlTexts
+from bothends.stores import dated_rows, meta
+from bothends.stores.dialect import AdminSteps, SqlTexts
 from bothends.stores.steps import Steps
+from bothends.system.processes import lives, this_process
 
-__all__ = ["has_resend_after", "latest_audit", "release_lease"]
+__all__ = ["LEASE_S", "has_resend_after", "latest_audit", "release_lease", "try_lease"]
+
+LEASE_S = 30.0
+"""Seconds for which a silent command retains the lease that lets one resend run at a time."""
+
+
+def try_lease(admin: AdminSteps, resend: str) -> Steps[bool]:
+    """Inside. Takes or renews the row ``meta.RESENDING``. Returns False if another command has it."""
+    yield from admin.lock(meta.RESENDING)
+    for row in (yield from dated_rows.read(admin, meta.RESENDING, 1)):
+        if row.fields[0] != resend and row.age_s < LEASE_S and lives(row.fields[1]) is not False:
+            return False
+    yield from dated_rows.write(admin, meta.RESENDING, [resend, this_process()])
+    return True
 
 
 def release_lease(texts: SqlTexts, resend: str) -> Steps[None]:

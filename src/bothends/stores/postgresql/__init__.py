@@ -16,6 +16,7 @@ from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.connection_limit import connection_limit
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
+from bothends.stores.postgresql.erasure import PostgresqlErasure
 from bothends.stores.postgresql.groups import PostgresqlGroups
 from bothends.stores.postgresql.hosts import PostgresqlHosts
 from bothends.stores.postgresql.inbox import PostgresqlInbox
@@ -55,6 +56,7 @@ class PostgresqlStore(Store):
         self.timers = PostgresqlTimers(admin)
         self.hosts = PostgresqlHosts(self)
         self.sessions = PostgresqlSessions(admin)
+        self.erasure = PostgresqlErasure(admin)
         self.running = PostgresqlRunning(admin)
         self.groups = PostgresqlGroups(admin)
 

@@ -19,7 +19,7 @@ from bothends.stores.postgresql.dialect import PostgresqlAdmin
 from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.steps import Steps
 
-__all__ = ["last_copied", "repair"]
+__all__ = ["last_copied", "missing_identities", "repair"]
 
 _AHEAD = "(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint + 1000000000)"
 _WRITER = f"({_AHEAD} - (({_AHEAD} - o.xmin::text::bigint) & 4294967295))"
@@ -148,9 +148,9 @@ def _start_over(texts: PostgresqlAdmin) -> Steps[None]:
     )
 
 
-def _allow_changes(texts: PostgresqlAdmin) -> Steps[None]:
+def missing_identities(texts: PostgresqlAdmin) -> Steps[dict[str, bool]]:
     """If a publication has the outbox's updates or deletes, as one FOR ALL TABLES does, PostgreSQL refuses both until the
-    tables have a replica identity. Raises ConfigError if this role cannot give them one."""
+    tables have a replica identity. Returns the statements that give them one, each with whether this role may run it."""
     lacking = yield texts.sql(
         "select c.oid::regclass::text, pg_has_role(c.relowner, 'usage') from pg_inherits i join pg_class c on c.oid = "
         "i.inhrelid where i.inhparent = :outbox::text::regclass and c.relreplident in ('d', 'n') and exists (select from "
@@ -159,8 +159,13 @@ def _allow_changes(texts: PostgresqlAdmin) -> Steps[None]:
         outbox=texts.table("outbox"),
         schema=texts.schema,
     )
-    changes = [f"alter table {table} replica identity full" for table, _ in lacking.rows]
-    if not all(owns for _, owns in lacking.rows):
+    return {f"alter table {table} replica identity full": owns for table, owns in lacking.rows}
+
+
+def _allow_changes(texts: PostgresqlAdmin) -> Steps[None]:
+    """Raises ConfigError if the tables need a replica identity, and this role cannot give them one."""
+    changes = yield from missing_identities(texts)
+    if not all(changes.values()):
         raise ConfigError(
             "the outbox was restored from another server, and a publication forbids the change that its rows need; let the "
             f"tables' owner run this, and start the relay again: {'; '.join(changes)}"

@@ -10,6 +10,7 @@ from bothends.stores.contract import Store
 from bothends.stores.guard import Guard
 from bothends.stores.sqlite.connection import connect, connect_async, connect_groups
 from bothends.stores.sqlite.dialect import SQLITE, SqliteAdmin
+from bothends.stores.sqlite.erasure import SqliteErasure
 from bothends.stores.sqlite.guard import GuardedSqlite
 from bothends.stores.sqlite.hosts import SqliteHosts
 from bothends.stores.sqlite.inbox import SqliteInbox
@@ -35,6 +36,7 @@ class SqliteStore(Store):
         self.timers = SqliteTimers(admin)
         self.hosts = SqliteHosts(self)
         self.sessions = SqliteSessions()
+        self.erasure = SqliteErasure()
         self.running = SqliteRunning(admin)
 
     @cached_property

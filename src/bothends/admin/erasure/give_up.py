@@ -1,0 +1,191 @@
+"""Gives up what is unhandled of a key. Messages become discarded dead letters with their content, so that a command that is
+killed meanwhile leaves the ties between the key and their ids. What a relay or worker has taken first is left to it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import TypeVar
+
+from bothends.admin.console import Database
+from bothends.admin.erasure.search import KeySearch, is_gone
+from bothends.admin.erasure.survey import Arrival, Reader, Row, Survey, Unhandled, chunks, grouped
+from bothends.admin.keys import Receiver, answer, receiver_of
+from bothends.codecs import erased
+from bothends.repairs.dead_letters import let_key_go
+from bothends.stores import Store
+from bothends.stores.common.parked_messages import Name
+from bothends.stores.contract import AdminSteps
+from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.operations import dead_letter_rows, erased_rows, inbox_rows, key_rows, key_search
+from bothends.stores.operations.inbox_rows import InboxKey
+from bothends.stores.operations.key_rows import Queue
+from bothends.stores.operations.key_search import EventTable
+from bothends.stores.steps import Steps
+
+__all__ = ["give_up", "pass_versions"]
+
+T = TypeVar("T")
+_LOCK_S, _SILENT_S = 0.25, key_search.DUE_SOON_S / 2
+_MESSAGES_AT_ONCE = 100
+_RELAYED_TABLES: tuple[EventTable, ...] = ("outbox", "delayed", "held")
+
+
+def give_up(search: KeySearch, survey: Survey) -> list[Unhandled]:
+    """Returns what it has given up. The rest was handled or published meanwhile, or the next survey finds it again."""
+    done: set[tuple[str | None, str]] = set()
+    unsettled = grouped((row for row in survey.rows if not row.is_settled), lambda row: row.database)
+    for database, rows in unsettled.items():
+        done.update(_give_up_received(search, database, rows))
+    for reader, arrivals in grouped(survey.expected, lambda one: one.reader).items():
+        for some in chunks(arrivals):
+            done.update((reader.row.name, id) for id in _try(search, reader.database, partial(_discard_unread, reader, some)))
+    for database, rows in unsettled.items():
+        done.update((None, id) for id in _withdraw_events(search, database, rows))
+    awaited: set[str] = set()
+    for database in search.databases:
+        for some_names in chunks(survey.awaited):
+            awaited.update(_try(search, database, partial(_fail_requests, database.store.admin, some_names)))
+        for row in unsettled.get(database, ()):
+            if row.table == "tasks":
+                awaited.update(_try(search, database, partial(_cancel_task, database.store, row.name)))
+    return [one for one in survey.unhandled if (one.consumer, one.id) in done or (one.state == "awaited" and one.id in awaited)]
+
+
+def _try(search: KeySearch, database: Database, make: Callable[[], Steps[list[T]]]) -> list[T]:
+    """Returns nothing if a handler or a relay has locked the rows for long. They then stay unhandled, and are reported."""
+
+    def steps() -> Steps[list[T]]:
+        yield from database.store.admin.give_way(_LOCK_S, _SILENT_S)
+        return (yield from make())
+
+    search.advance()
+    try:
+        return database.transact(steps)
+    except Exception as error:
+        if fault_of(error) is not StoreFault.CONTENTION:
+            raise
+        return []
+
+
+def _fail_requests(admin: AdminSteps, names: Sequence[Name]) -> Steps[list[str]]:
+    yield from erased_rows.erase_results(admin, [], names)
+    return [id for _, id in names]
+
+
+def _cancel_task(store: Store, name: Name) -> Steps[list[str]]:
+    yield from erased_rows.erase_task(store, *name)
+    return [name[1]]
+
+
+# At consumers
+
+
+def _give_up_received(search: KeySearch, database: Database, rows: Sequence[Row]) -> Iterator[tuple[str | None, str]]:
+    """Yields the consumer and the id of each. Takes the last parked messages first: a worker that comes between two
+    transactions must not find a gap."""
+    admin = database.store.admin
+    parked = grouped((row for row in rows if row.table == "parked"), lambda row: row.ref[:-1])
+    for (consumer, topic, key, keyed), messages in parked.items():
+        known = search.consumers[database].get(consumer)
+        receiver = None if known is None else receiver_of(search.console, known.name)
+        queue = Queue(consumer, topic, bool(keyed), key)
+        for some in chunks(messages[::-1], _MESSAGES_AT_ONCE):
+            discard = partial(_discard_parked, admin, queue, some, receiver, frees=some[-1] is messages[0])
+            yield from ((known and known.name, id) for id in _try(search, database, discard))
+    for some in chunks([row for row in rows if row.table == "dead_letters"], _MESSAGES_AT_ONCE):
+        for consumer, id in _try(search, database, partial(_discard_dead_letters, admin, some)):
+            known = search.consumers[database].get(consumer)
+            yield known and known.name, id
+
+
+def _discard_parked(
+    admin: AdminSteps, queue: Queue, messages: Sequence[Row], receiver: Receiver | None, *, frees: bool
+) -> Steps[list[str]]:
+    ids: list[str] = []
+    if not (yield from erased_rows.lock_unless_leased(admin, queue)):
+        return ids
+    for message in messages:
+        position = message.ref[-1]
+        if (found := (yield from erased_rows.lock_parked(admin, queue, position))) is None:
+            continue
+        letter = found[0] or (yield from dead_letter_rows.add_skipped(admin, queue, position))
+        yield from dead_letter_rows.close(admin, letter, "discarded")
+        yield from key_rows.delete_parked(admin, queue, position)
+        source, id = message.name
+        yield from inbox_rows.mark_dead(admin, InboxKey(queue.consumer, id, source))
+        yield from inbox_rows.mark_discarded(admin, InboxKey(queue.consumer, id, source))
+        yield from answer(admin, letter, receiver, erased.REPLY)
+        ids.append(id)
+    yield from key_rows.end_lease(admin, queue)
+    if frees:
+        yield from key_rows.go_on(admin, queue)
+    return ids
+
+
+def _discard_dead_letters(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[tuple[int, str]]]:
+    discarded = []
+    for row in rows:
+        yield from dead_letter_rows.lock(admin, *row.ref)
+        letter = yield from dead_letter_rows.find(admin, *row.ref)
+        if letter is None or letter.state != "open":
+            continue
+        if letter.reason != "conflict":  # else the inbox row belongs to another message
+            yield from inbox_rows.mark_discarded(admin, letter.inbox)
+        yield from let_key_go(admin, letter)
+        yield from dead_letter_rows.mark_discarded(admin, letter.id)
+        discarded.append((letter.consumer_id, letter.message_id))
+    return discarded
+
+
+def _discard_unread(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[list[str]]:
+    """Unpublished events get inbox rows too: a relay may have sent one, and died before it recorded that."""
+    names = {one.name for one in arrivals if one.name[1] and reader.declared.inbox}
+    ids = yield from erased_rows.add_discarded(reader.database.store.admin, reader.row.id, names)
+    yield from pass_versions(reader, arrivals)
+    return ids
+
+
+def pass_versions(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[None]:
+    """Counts the versions up to those of these events as handled, or later ones would wait for them."""
+    highest = dict(sorted(one.sequence for one in arrivals if one.sequence is not None))
+    if highest:
+        sequences = reader.database.store.sequences
+        reached = yield from sequences.lock(reader.row.id, highest)
+        yield from sequences.advance(reader.row.id, {entity: n for entity, n in highest.items() if n > reached[entity]})
+
+
+# At the producer
+
+
+def _withdraw_events(search: KeySearch, database: Database, rows: Sequence[Row]) -> Iterator[str]:
+    admin = database.store.admin
+    for some in chunks([row for row in rows if row.table == "timers"]):
+        yield from _try(search, database, partial(_cancel_timers, admin, some))
+    if waiting := [row for row in rows if row.table in _RELAYED_TABLES]:
+        owners = database.ask(key_search.lane_owners(admin))
+        for relay in {relay for _, relay, process, lasts in owners if is_gone(process, lasts)}:
+            database.ask(database.store.relay.leases.leave(relay))
+        yield from _try(search, database, partial(_delete_unpublished, database.store, waiting))
+
+
+def _cancel_timers(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[str]]:
+    ids = []
+    for row in rows:
+        if (yield from erased_rows.delete_timer(admin, *row.ref)):
+            ids.append(row.name[1])
+    return ids
+
+
+def _delete_unpublished(store: Store, rows: Sequence[Row]) -> Steps[list[str]]:
+    """Deletes all or none: without its first event, a relay would publish those that wait behind it."""
+    admin = store.admin
+    by_table = {table: {row.ref[0]: row.lane for row in rows if row.table == table} for table in _RELAYED_TABLES}
+    lanes = {table: its for table, its in by_table.items() if its}
+    if not (yield from erased_rows.is_beyond_relays(store, lanes)):
+        return []
+    for table, seqs in lanes.items():
+        yield from erased_rows.delete_events(admin, table, seqs)
+    for names in chunks([row.name for row in rows]):
+        yield from _fail_requests(admin, names)
+    return [row.name[1] for row in rows]

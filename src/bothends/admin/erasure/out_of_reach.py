@@ -1,0 +1,89 @@
+"""Says where the content of an erased key stays, and for how long."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from bothends.admin.console import Database
+from bothends.admin.erasure.search import KeySearch
+from bothends.admin.erasure.topic_search import TopicSearch
+from bothends.brokers.contract import KeepsUnread
+from bothends.config.resolving import need_source
+from bothends.core.retention import CHECK_S
+from bothends.core.times import rfc3339
+from bothends.errors import ConfigError, PublishError
+from bothends.stores.kept_events import now_s
+
+__all__ = ["Place", "out_of_reach"]
+
+_DAY_S = 86_400.0
+
+
+class Place(NamedTuple):
+    what: str
+    lasts: str
+    topic: str | None = None
+    until: str | None = None
+    """The time by which it is gone (RFC 3339), if the broker's settings name one."""
+
+
+def out_of_reach(search: KeySearch, *, has_erased: bool) -> list[Place]:
+    """With ``has_erased`` it first empties the write-ahead log of an SQLite file."""
+    first = search.databases[0]
+    at_s = first.ask(now_s(first.store.admin))
+    places = [place for one in search.topics.values() for place in _of_topic(search, one, at_s)]
+    for database in search.databases:
+        places += _of_database(database, has_erased=has_erased)
+    for service in search.console.app.services:
+        if need_source(search.console.app.settings[service.name]) == "message":
+            places.append(Place(f"events of {service.name} that wait in the write-ahead log", "a relay still publishes them"))
+    return [
+        *places,
+        Place("results of ctx.once, inbox results and replies whose event no row or record has", "until they are purged"),
+        Place("backups, replicas' archives, logs and traces", "by their own retention"),
+        Place("your own tables, events with other keys, and other applications' databases", "until you erase them there"),
+    ]
+
+
+def _of_topic(search: KeySearch, topic: TopicSearch, at_s: float) -> Iterator[Place]:
+    name = topic.topic
+    if topic.is_cut:
+        yield Place(f"results and replies of older events in {name}", "until purged; --newest reads further back", name)
+    may_have_key = topic.has_key or topic.is_cut or not topic.is_log or name in search.topics_of_rows
+    if may_have_key and not topic.is_missing:
+        lasts, keep_s = _retention(topic)
+        yield Place(f"the broker's records in {name}", lasts, name, None if keep_s is None else rfc3339(at_s + keep_s))
+
+
+def _retention(topic: TopicSearch) -> tuple[str, float | None]:
+    """Returns how long a record of this moment stays: in words, and in seconds if there is a limit."""
+    try:
+        broker = topic.console.answering_broker(topic.service)
+        window = broker.window(topic.topic)
+    except (ConfigError, PublishError):
+        return "unknown: the broker cannot be asked", None
+    if isinstance(broker, KeepsUnread) and (least_s := broker.keeps_read_s()) is not None:
+        return f"for {_days(least_s)}, and until every group has read them", None
+    if window.keep_s is None:
+        least = f"for at least {_days(window.segment_s)}, " if window.segment_s else ""
+        return f"{least}without a limit that the broker tells", None
+    keep_s = window.keep_s + window.segment_s + CHECK_S
+    if not broker.features.positions:
+        return f"until each consumer has acknowledged them, at most for {_days(keep_s)}", keep_s
+    return f"for up to {_days(keep_s)}; a quiet topic may keep its last records longer", keep_s
+
+
+def _days(seconds: float) -> str:
+    return f"{seconds / _DAY_S:.3g} d" if seconds >= _DAY_S else f"{seconds / 3600:.2g} h"
+
+
+def _of_database(database: Database, *, has_erased: bool) -> Iterator[Place]:
+    name = database.name
+    if database.store.dialect.has_server:
+        yield Place(f"old row versions in the database of {name}", "until VACUUM has run and their space is used again")
+        yield Place(f"the write-ahead log of {name}", "until it is recycled, which slots and archives put off")
+        return
+    yield Place(f"free space in the file of {name}, unless SQLite has secure_delete", "until you run VACUUM")
+    if has_erased and not database.ask(database.store.erasure.empty_log()):
+        yield Place(f"the write-ahead log of {name}, which a reader uses", "until you run this command without that reader")

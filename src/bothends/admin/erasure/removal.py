@@ -1,0 +1,112 @@
+"""Erases a key. Rows that tie ids to the key go last, so that a second command finds all that a killed one has left."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Sequence
+from functools import partial
+from hashlib import sha256
+
+from bothends.admin.console import Database
+from bothends.admin.erasure.give_up import give_up, pass_versions
+from bothends.admin.erasure.search import KeySearch
+from bothends.admin.erasure.survey import Row, Survey, Unhandled, chunks, grouped
+from bothends.repairs.audit import Actor, audit
+from bothends.repairs.errors import Refused
+from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import erased_rows
+from bothends.stores.operations.resends import release_lease, try_lease
+from bothends.stores.steps import Steps
+
+__all__ = ["check_possible", "erase"]
+
+
+def check_possible(survey: Survey) -> None:
+    """Raises Refused if the rows of an outbox cannot be deleted."""
+    for database in {row.database for row in survey.rows if row.table == "outbox"}:
+        if statements := database.ask(database.store.erasure.needed_for_deletes()):
+            raise Refused(
+                f"a publication forbids deleting rows from the outbox of {database.name}; let the tables' owner run this "
+                f"once: {'; '.join(statements)}"
+            )
+
+
+def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandled], Survey]:
+    """Gives up what is unhandled, and erases the key. Returns what it has given up, and what is left: nothing, unless a relay,
+    a worker or the application has come between. Raises Refused while a resend runs."""
+    for database in search.databases:
+        database.ask(database.store.erasure.overwrite_deleted())
+        _write_audit_row(search, database, survey, actor)
+    given_up = []
+    if survey.unhandled:
+        given_up = give_up(search, survey)
+        if (survey := search.survey()).unhandled:
+            return given_up, survey
+    for reader, arrivals in grouped(survey.abandoned, lambda one: one.reader).items():
+        reader.database.transact(partial(pass_versions, reader, arrivals))
+    _erase_by_name(search, survey)
+    _erase_rows(search, [row for row in survey.rows if row.name in survey.replies])
+    _erase_rows(search, [row for row in survey.rows if row.name not in survey.replies])
+    return given_up, search.survey()
+
+
+def _write_audit_row(search: KeySearch, database: Database, survey: Survey, actor: Actor) -> None:
+    """Has the key's hash, which proves an erasure to whoever knows the key. The key itself may be an address."""
+    rows: dict[str, int] = {}
+    for (service, table, _), count in survey.counts().items():
+        if service == database.name:
+            rows[table] = rows.get(table, 0) + count
+    unhandled = sum(one.service == database.name for one in survey.unhandled)
+    if rows or unhandled:
+        target = f"key sha256:{sha256(search.target.key).hexdigest()}"
+        detail = {"topic": search.target.topic, "rows": rows, "unhandled": unhandled}
+        database.transact(partial(audit, database.store.admin, actor, "erase", target, detail))
+
+
+def _erase_by_name(search: KeySearch, survey: Survey) -> None:
+    for database in search.databases:
+        for names in chunks(survey.names):
+            consumers = list(search.consumers[database])
+            database.transact(partial(erased_rows.erase_results, database.store.admin, consumers, names))
+            search.advance()
+    for database, mention in survey.mentions:
+        database.transact(partial(erased_rows.erase_mention, database.store.admin, mention))
+
+
+def _erase_rows(search: KeySearch, rows: Sequence[Row]) -> None:
+    for (database, table), its in grouped(rows, lambda row: (row.database, row.table)).items():
+        admin = database.store.admin
+        if table == "kept":
+            _erase_kept(search, database, its)
+            continue
+        for some in chunks(its):
+            refs = [row.ref[0] for row in some]
+            if table == "outbox":
+                database.transact(partial(erased_rows.delete_events, admin, "outbox", refs))
+            elif table == "delayed":
+                database.transact(partial(erased_rows.delete_events, admin, "delayed", refs))
+            elif table == "dead_letters":
+                database.transact(partial(erased_rows.erase_dead_letters, admin, refs))
+            else:
+                assert table == "tasks", "the rows of all other tables are unhandled"
+                for row in some:
+                    database.transact(partial(erased_rows.erase_task, database.store, *row.name))
+            search.advance()
+
+
+def _erase_kept(search: KeySearch, database: Database, rows: Sequence[Row]) -> None:
+    """Takes the lease of resends, since one that runs has pages in its memory."""
+    admin = database.store.admin
+    lease = uuid.uuid4().hex[:16]
+    try:
+        for (page,), events in grouped(rows, lambda row: row.ref).items():
+            database.transact(partial(_erase_from_page, admin, lease, page, {row.name[1] for row in events}))
+            search.advance()
+    finally:
+        database.ask(release_lease(admin, lease))
+
+
+def _erase_from_page(admin: AdminSteps, lease: str, page: int, ids: set[str]) -> Steps[None]:
+    if not (yield from try_lease(admin, lease)):
+        raise Refused("a resend is running, and the kept events are not erased; run this command again when it has ended")
+    yield from erased_rows.erase_kept(admin, page, ids)

@@ -1,0 +1,334 @@
+"""Finds all that the application's databases have of a key, and what of it is unhandled. It changes nothing.
+
+Places are read in the order in which events pass through them, so that one that moves meanwhile is met at least once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+
+from bothends.admin.console import Console, Database
+from bothends.admin.erasure.survey import Arrival, Reader, Row, State, Survey, Target, Unhandled, chunks, grouped, name_of
+from bothends.admin.erasure.topic_search import TopicSearch
+from bothends.admin.running import runs
+from bothends.admin.topics import needs_broker, uses
+from bothends.codecs import erased, manifests
+from bothends.codecs.cloudevents import is_name
+from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
+from bothends.core.display import shown
+from bothends.core.lanes import LANES, lane
+from bothends.legacy.formats import as_carried
+from bothends.message import Record, RecordPosition
+from bothends.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, outgoing
+from bothends.repairs.errors import Refused
+from bothends.stores import received_manifests
+from bothends.stores.answered import answered
+from bothends.stores.carried_over import carried
+from bothends.stores.common import tasks
+from bothends.stores.common.parked_messages import Name
+from bothends.stores.consumers import Recorded, recorded
+from bothends.stores.operations import erased_rows, key_search
+from bothends.stores.operations.key_search import EventRow, EventTable, Part, ReceivedRow, ReceivedTable, Ref, Wanted
+from bothends.stores.rows import queue_key
+from bothends.stores.steps import Steps
+from bothends.system.processes import lives
+
+__all__ = ["NEWEST", "KeySearch", "is_gone"]
+
+NEWEST = 1_000_000
+ROWS_MAX = 1_000_000
+_EVENT_TABLES: tuple[EventTable, ...] = ("timers", "outbox", "delayed", "held")
+_RECEIVED_TABLES: tuple[ReceivedTable, ...] = ("parked", "dead_letters")
+_STATES: dict[str, State] = {"unpublished": "unpublished", "scheduled": "scheduled", "dead": "dead"}
+
+_RELAY = "a relay may be sending it; wait until it is published, or stop the relays"
+_SLOT = "a replication slot has it too; let a relay publish it"
+_DEBEZIUM = "Debezium has it; wait until that has confirmed it"
+_RUNNING = "its handler may still store something; wait until it has ended"
+_NO_INBOX = "no inbox row can stop it; let the consumer read it"
+_FOREIGN = "its consumer is of another application; name its topic with --topic"
+
+_Belongs = Callable[[Record, str], bool]
+
+
+def is_gone(process: str, lease_lasts: bool) -> bool:
+    """Returns whether a relay is dead. One that lives on this host is not, even if it is frozen and its lease has ended."""
+    is_alive = lives(process)
+    return not lease_lasts if is_alive is None else not is_alive
+
+
+class KeySearch:
+    """Searches for one key. It remembers the ids that it has found, since erasing cuts their ties to the key.
+    ``advance`` is called after each part of a table and each page of a topic."""
+
+    def __init__(self, console: Console, target: Target, newest: int, advance: Callable[[], object] = lambda: None) -> None:
+        self.console = console
+        self.target = target
+        self.advance = advance
+        self.databases = console.databases()
+        self.consumers: dict[Database, dict[int, Recorded]] = {}
+        self.topics: dict[tuple[str, str], TopicSearch] = {}
+        """By the broker's URL and the topic."""
+        self.topics_of_rows: set[str] = set()
+        """The topics that the key's rows and their replies belong to."""
+        self._newest = newest
+        self._names: dict[Name, None] = {}
+        self._requests: set[Name] = set()
+        self._readers: list[Reader] = []
+        self._own: set[tuple[Database, int]] = set()
+        self._survey = Survey()
+        self._published: list[tuple[str, float, Arrival]] = []
+        """The events of ``kept`` and of the outbox that were published, with their table and their time."""
+
+    def _add_consumers(self, database: Database) -> None:
+        """A consumer may start for the first time between two surveys."""
+        self.consumers[database] = {row.id: row for row in database.ask(recorded(database.store.admin.table))}
+        for row, owner, declared in self.console.owned(database):
+            if (database, row.id) in self._own:
+                continue
+            if owner is not None:
+                self._own.add((database, row.id))
+            if declared is not None and not declared.built_in:
+                note = database.ask(carried(database.store.admin, row))
+                self._readers.append(Reader(database, row, as_carried(declared, note), note))
+
+    def survey(self) -> Survey:
+        """Raises Refused for more than ``ROWS_MAX`` rows."""
+        self._survey = survey = Survey()
+        self._published = []
+        wanted = Wanted(self.target.key, self.target.id, self.target.key)
+        for database in self.databases:
+            self._add_consumers(database)
+        for database in self.databases:
+            self._search_events(database, wanted, self.target.has)
+            self._search_debezium(database)
+        unread = self._search_topics()
+        self._add_unread([*unread, *self._find_owed()])
+        for database in self.databases:
+            self._search_received(database, wanted, self.target.has)
+            self._search_tasks(database)
+        if self._requests:
+            self._search_replies()
+        survey.names = list(self._names)
+        for database in self.databases:
+            self._search_running(database)
+            self._search_by_name(database)
+            mentions = database.ask(key_search.mentions(database.store.admin, *self.target))
+            survey.mentions += [(database, mention) for mention in mentions]
+        survey.unhandled = list(dict.fromkeys(survey.unhandled))
+        return survey
+
+    def _scan(self, database: Database, read: Callable[[Ref | None], Steps[Part]]) -> Iterator[Part]:
+        after: Ref | None = None
+        while True:
+            part = database.ask(read(after))
+            yield part
+            self.advance()
+            if (after := part.after) is None:
+                return
+
+    def _note_message(self, record: Record, names: Iterable[Name]) -> None:
+        names = [name for name in names if is_name(name[0]) and is_name(name[1])]
+        self._names.update(dict.fromkeys(names))
+        if (reply_to := dict(record.headers).get(REPLY_TO)) is not None:
+            self._requests.update(names)
+            self.topics_of_rows.add(reply_to.decode(errors="replace"))
+        if max(len(self._names), len(self._survey.rows)) > ROWS_MAX:
+            raise Refused(f"the key has more than {ROWS_MAX} events; erase one topic at a time, with --topic")
+
+    def _add_row(self, row: Row, record: Record) -> None:
+        self._survey.rows.append(row)
+        self.topics_of_rows.add(row.topic)
+        self._note_message(record, [row.name])
+
+    def _arrivals(self, record: Record) -> list[Arrival]:
+        readers = [one for one in self._readers if record.origin.topic in one.declared.topics]
+        return [arrival for reader in readers if (arrival := reader.arrival(record)) is not None]
+
+    # The producer's tables
+
+    def _search_events(self, database: Database, wanted: Wanted, belongs: _Belongs) -> None:
+        admin = database.store.admin
+        owners = database.ask(key_search.lane_owners(admin))
+        relayed = {number for number, _, process, lasts in owners if not is_gone(process, lasts)}
+        slots = database.ask(admin.slots()).rows
+        has_slot = any(status and not is_of_messages for _, is_of_messages, _, _, status, *_ in slots)
+        for table in _EVENT_TABLES:
+            for part in self._scan(database, partial(key_search.event_rows, database.store, table, wanted)):
+                for event in part.events:
+                    if (row := self._add_event(database, table, event, belongs)) is not None and not row.is_settled:
+                        stuck = _RELAY if row.lane in relayed and not event.at_rest else None
+                        stuck = _SLOT if table == "outbox" and has_slot else stuck
+                        state = _STATES[event.state]
+                        self._survey.unhandled.append(Unhandled(database.name, state, row.topic, row.name[1], stuck=stuck))
+        for part in self._scan(database, partial(key_search.kept_rows, admin, wanted)):
+            for event in part.events:
+                self._add_event(database, "kept", event, belongs)
+
+    def _add_event(self, database: Database, table: str, event: EventRow, belongs: _Belongs) -> Row | None:
+        """Returns None if the event is not among those wanted."""
+        key = event.row[KEY]
+        if key not in (None, self.target.key):
+            return None
+        record = _record_of(event)
+        name = (event.row[SOURCE], event.row[ID].decode(errors="replace"))
+        if table != "kept" and all(original := name_of(record)):  # the row of a copy has an id of its own
+            name = original
+        if not belongs(record, name[1]):
+            return None
+        its_lane = 0 if table == "timers" else event.ref[0] % LANES if key is None else lane(key)
+        ref = (*event.ref, event.row[ID].decode()) if table == "timers" else event.ref
+        row = Row(database, table, ref, record.origin.topic, name, not event.state, its_lane)
+        self._add_row(row, record)
+        if event.state:
+            self._survey.expected += self._arrivals(record)
+        else:
+            self._published += [(table, event.kept_s or added_at(event.row), one) for one in self._arrivals(record)]
+        return row
+
+    def _search_debezium(self, database: Database) -> None:
+        for topic, _, id in database.ask(key_search.waiting_for_debezium(database.store.admin, self.target.key)):
+            if self.target.topic in (None, topic):
+                self._survey.unhandled.append(Unhandled(database.name, "unpublished", topic, id, stuck=_DEBEZIUM))
+
+    # Between producer and consumer
+
+    def _search_topics(self) -> list[Arrival]:
+        """Returns the records that consumers have not read."""
+        app = self.console.app
+        for service in app.services:
+            url = app.settings[service.name].broker_url
+            if not url or not needs_broker(service):
+                continue
+            database = self.console.database(service)
+            of_rows = [row.topic for row in self._survey.rows if row.database is database]
+            copies = [one.dead_letter_topic for one in service.consumers.values() if self.target.topic in one.topics]
+            topics = [self.target.topic, *copies] if self.target.topic else [*uses(service, {}), *of_rows]
+            for topic in topics:
+                if topic and not topic.endswith(manifests.SUFFIX) and (url, topic) not in self.topics:
+                    readers = [
+                        one
+                        for one in self._readers
+                        if topic in one.declared.topics and app.settings[one.declared.service.name].broker_url == url
+                    ]
+                    self.topics[url, topic] = TopicSearch(self.console, service, topic, readers)
+        return [
+            arrival
+            for search in self.topics.values()
+            for arrival in search.read(self.target, self._newest, self._note_message, self.advance)
+        ]
+
+    def _find_owed(self) -> list[Arrival]:
+        """Returns the published events for which consumers answer. The broker may have lost them, or have them in a queue.
+        A passed row of the outbox may also be of an event that was discarded, so it counts only if no log tells better."""
+        logs = {search.topic for search in self.topics.values() if search.is_log}
+        aside = {row.name for row in self._survey.rows if row.table in ("held", "delayed")}
+        published = [
+            (at_s, one)
+            for table, at_s, one in self._published
+            if table == "kept" or (one.topic not in logs and one.name not in aside)
+        ]
+        owed = []
+        for reader, events in grouped(published, lambda pair: pair[1].reader).items():
+            record = reader.database.ask(answered(reader.database.store.admin, reader.row.id))
+            owed += [one for at_s, one in events if reader.declared.inbox and at_s > record.since(one.topic, one.type)]
+        return owed
+
+    def _add_unread(self, arrivals: list[Arrival]) -> None:
+        for (reader, source), its in grouped(arrivals, lambda one: (one.reader, one.name[0])).items():
+            admin = reader.database.store.admin
+            for some in chunks(its):
+                absent = reader.database.ask(received_manifests.absent(admin, reader.row.id, source, [a.name[1] for a in some]))
+                for one in (one for one in some if one.name[1] in absent):
+                    stuck = None if reader.declared.inbox and one.name[1] else _NO_INBOX
+                    self._survey.expected.append(one)
+                    self._survey.unhandled.append(
+                        Unhandled(reader.database.name, "unread", one.topic, one.name[1], reader.row.name, stuck)
+                    )
+
+    # The consumer's tables
+
+    def _search_received(self, database: Database, wanted: Wanted, belongs: _Belongs) -> None:
+        short = None if wanted.key is None else queue_key(wanted.key)
+        for table in _RECEIVED_TABLES:
+            for part in self._scan(database, partial(key_search.received_rows, database.store.admin, table, wanted)):
+                for one in part.received:
+                    has_key = short is not None and one.ordering_key == short and self.target.has_topic(one.record)
+                    if has_key or belongs(one.record, one.id if one.ordering_key is None else ""):
+                        self._add_received(database, table, one)
+
+    def _add_received(self, database: Database, table: str, one: ReceivedRow) -> None:
+        """A redriven dead letter is unhandled as its parked message."""
+        topic = one.record.origin.topic
+        is_settled = one.state not in ("parked", "open")
+        self._add_row(Row(database, table, one.ref, topic, (one.source, one.id), is_settled), one.record)
+        if not is_settled:
+            consumer: Recorded | None = self.consumers[database].get(one.consumer)
+            stuck = None if (database, one.consumer) in self._own or self.target.topic else _FOREIGN
+            state: State = "parked" if one.state == "parked" else "dead"
+            self._survey.unhandled.append(Unhandled(database.name, state, topic, one.id, consumer and consumer.name, stuck))
+        if one.state != "done" and one.reason != "conflict":
+            for reader in self._readers:
+                is_its = reader.database is database and reader.row.id == one.consumer and reader.declared.sequenced
+                if is_its and (arrival := reader.arrival(one.record)) is not None:
+                    self._survey.abandoned.append(arrival)
+
+    def _search_tasks(self, database: Database) -> None:
+        if (id := self.target.id) is None:
+            return
+        for source, topic in database.ask(key_search.task_calls(database.store.admin, id)):
+            if self.target.topic in (None, topic) and (found := database.ask(tasks.read(database.store, source, id))):
+                waits = found[1].status == "waiting"
+                self._survey.rows.append(Row(database, "tasks", (source, id), topic, (source, id), not waits))
+                self._names[source, id] = None
+                if waits and not any(one.id == id for one in self._survey.unhandled):
+                    self._survey.unhandled.append(Unhandled(database.name, "awaited", topic, id))
+
+    def _search_replies(self) -> None:
+        """Replies have no key. Those that only tell a caller of the erasure have no content."""
+
+        def is_reply(record: Record, _: str) -> bool:
+            headers = {name: value.decode(errors="replace") for name, value in record.headers}
+            is_ours = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
+            return is_ours and record.key is None and record.value != erased.REPLY.body
+
+        wanted = Wanted(None, None, REQUEST_ID.encode())
+        before = len(self._survey.rows)
+        for database in self.databases:
+            self._search_events(database, wanted, is_reply)
+            self._search_received(database, wanted, is_reply)
+        self._survey.replies = {row.name for row in self._survey.rows[before:]}
+
+    def _search_running(self, database: Database) -> None:
+        ids = {id for _, id in self._names}
+        key = shown(queue_key(self.target.key))
+        topic = self.target.topic
+        readers = {row.name for row in self.consumers[database].values() if topic is None or topic in row.topics}
+        for run in runs(self.console, database):
+            among = [id for id in (run["message_id"], *run["one_of"]) if id in ids]
+            if run["consumer"] in readers and (among or run["key"] == key):
+                id = among[0] if among else run["message_id"]
+                self._survey.unhandled.append(Unhandled(database.name, "running", topic, id or "", run["consumer"], _RUNNING))
+
+    def _search_by_name(self, database: Database) -> None:
+        admin = database.store.admin
+        named = {one.id for one in self._survey.unhandled}
+        for names in chunks(self._survey.names):
+            counts = database.ask(erased_rows.count_results(admin, list(self.consumers[database]), names))
+            self._survey.results.update({(database.name, table): count for table, count in counts.items()})
+            for name in database.ask(erased_rows.waiting_requests(admin, names)):
+                self._survey.awaited.append(name)
+                if name[1] not in named:
+                    self._survey.unhandled.append(Unhandled(database.name, "awaited", self.target.topic, name[1]))
+            self.advance()
+
+
+def _record_of(event: EventRow) -> Record:
+    """Returns the record that a relay makes of the row. One that it cannot read has no headers here."""
+    row = event.row
+    try:
+        headers = outgoing([row])[0].headers
+    except ValueError:
+        headers = []
+    return Record(RecordPosition(row[TOPIC], 0, 0), row[KEY], row[BODY], headers, 0, "")

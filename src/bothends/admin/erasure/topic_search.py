@@ -1,0 +1,95 @@
+"""Finds the records of a key at the brokers. They tie ids to the key after its rows are gone, and show what is unread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field
+
+from bothends.admin.console import Console
+from bothends.admin.erasure.survey import Arrival, Reader, Target, name_of
+from bothends.brokers.contract import Broker
+from bothends.codecs.debezium import unpacked
+from bothends.errors import ConfigError, PositionLost, PublishError
+from bothends.events import queue_of
+from bothends.message import Record, RecordPosition
+from bothends.repairs.topic_records import pages
+from bothends.service import Service
+from bothends.stores.common.parked_messages import Name
+
+__all__ = ["TopicSearch"]
+
+_GROUP = "bothends-reader"
+
+
+@dataclass(slots=True, eq=False)
+class TopicSearch:
+    """Reads one topic of one broker. Each further ``read`` takes only the records that have come since."""
+
+    console: Console
+    service: Service
+    topic: str
+    readers: Sequence[Reader]
+    is_log: bool = False
+    """Whether it could be read. Queues cannot."""
+    is_missing: bool = False
+    is_cut: bool = False
+    """Whether it has older records than those that were read."""
+    error: str | None = None
+    has_key: bool = False
+    _arrivals: list[tuple[RecordPosition, Arrival]] = field(default_factory=list)
+    _read_until: dict[int, int] = field(default_factory=dict)
+
+    def read(
+        self, target: Target, newest: int, found: Callable[[Record, Iterable[Name]], None], advance: Callable[[], object]
+    ) -> list[Arrival]:
+        """Calls ``found`` with each new record of the key and its names. Returns what consumers' positions have not passed."""
+        try:
+            broker = self.console.answering_broker(self.service)
+            if broker.features.positions and queue_of(self.topic) is None:
+                self.is_missing = broker.topic(self.topic).state == "missing"
+                for page in () if self.is_missing else self._new_pages(broker, newest):
+                    for record in page:
+                        if names := self._note_record(target, unpacked(record)):
+                            found(record, names)
+                    advance()
+                self.is_log = True
+            self.error = None
+            return self._find_unread()
+        except (ConfigError, PositionLost, PublishError) as error:
+            self.is_log = False
+            self.error = str(error)
+            return []
+
+    def _new_pages(self, broker: Broker, newest: int) -> Iterable[list[Record]]:
+        for lag in broker.lag(_GROUP, [self.topic]):
+            if lag.partition not in self._read_until:
+                self._read_until[lag.partition] = lag.back(lag.high, newest)
+                self.is_cut |= self._read_until[lag.partition] > lag.low
+            for page in pages(broker, self.topic, lag.partition, max(lag.low, self._read_until[lag.partition]), lag.high):
+                yield page
+                self._read_until[lag.partition] = page[-1].origin.offset + 1
+
+    def _note_record(self, target: Target, record: Record) -> Collection[Name]:
+        """Returns the names of a record of the key, and none of any other. A consumer's format may give it a key and an id."""
+        name = name_of(record)
+        is_ours = target.has(record, name[1])
+        names = {name} if is_ours else set()
+        for reader in self.readers:
+            if not is_ours:
+                message = reader.declared.format and target.has_topic(record) and reader.envelope(record).message
+                if not message or (message.id != target.id if message.key is None else message.key != target.key):
+                    continue
+                names.add((message.source, message.id))
+            if (arrival := reader.arrival(record)) is not None:
+                names.add(arrival.name)
+                self._arrivals.append((record.origin, arrival))
+        self.has_key |= bool(names)
+        return names
+
+    def _find_unread(self) -> list[Arrival]:
+        positions = {
+            (reader, lag.partition): lag.position
+            for reader in {arrival.reader for _, arrival in self._arrivals}
+            for lag in self.console.broker(reader.declared.service).lag(reader.row.group, [self.topic])
+        }
+        return [one for origin, one in self._arrivals if origin.offset >= positions.get((one.reader, origin.partition), -1)]

@@ -1,0 +1,259 @@
+"""Has the statements with which ``bothends erase`` gives messages up and removes content. Inside, unless a function says
+otherwise. All may be repeated, and leave rows that earlier releases neither publish nor run (ADR 74)."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+
+import msgspec
+
+from bothends.codecs import erased
+from bothends.core.times import rfc3339
+from bothends.stores import Store
+from bothends.stores.common import tasks
+from bothends.stores.common.parked_messages import KEY, Name
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.kept_events import now_s
+from bothends.stores.operations.key_rows import Queue
+from bothends.stores.operations.key_search import AT_REST, DUE_SOON_S, EventTable, Mention
+from bothends.stores.rows import pack_headers
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "add_discarded",
+    "count_results",
+    "delete_events",
+    "delete_timer",
+    "erase_dead_letters",
+    "erase_kept",
+    "erase_mention",
+    "erase_results",
+    "erase_task",
+    "is_beyond_relays",
+    "lock_parked",
+    "lock_unless_leased",
+    "waiting_requests",
+]
+
+_ID, _TYPE = 3, 5
+"""Positions in a kept event."""
+_LEASE_MAX_S = 3_600.0
+"""A lease that ends later was written before the clock was set back."""
+_OF_CONSUMERS = "consumer {any:consumers}"
+_RESULTS = {
+    "effects": (
+        f"{_OF_CONSUMERS} and (message_id, source) in {{names}} and (result is not null or error not in ('', :error))",
+        "result = null, error = :error",
+    ),
+    "inbox": (f"{_OF_CONSUMERS} and (id, source) in {{names}} and result <> :result", "result = :result"),
+    "requests": (
+        "(id, source) in {names} and (reply is null or reply <> :reply)",
+        "reply = :reply, reply_type = :type, reply_version = :version, replied_at = coalesce(replied_at, {now})",
+    ),
+}
+"""For each table that has only a message's id: the condition for rows with content, and what removes it."""
+_ERASED = {
+    "error": erased.ERROR,
+    "result": erased.RESULT,
+    "reply": erased.REPLY.body,
+    "type": erased.REPLY.type,
+    "version": erased.REPLY.version,
+}
+
+
+# The producer's events
+
+
+def is_beyond_relays(store: Store, lanes: Mapping[EventTable, Mapping[int, int]]) -> Steps[bool]:
+    """Locks rows, given by table and number with their lanes. Returns whether all still wait, and no relay can have one in its
+    memory before this transaction ends: a relay takes no lane that is locked."""
+    admin = store.admin
+    owners = yield admin.sql(
+        "select lane, relay from {s}.relay_lanes where lane {any:lanes} order by lane {lock}",
+        lanes=admin.values({lane for rows in lanes.values() for lane in rows.values()}),
+    )
+    free = {lane for lane, relay in owners.rows if relay is None}
+    for table, rows in lanes.items():
+        chosen = f"from {{s}}.{table} e where e.seq {{any:seqs}}"
+        yield admin.sql(f"select e.seq {chosen} order by e.seq {{lock}}", seqs=admin.values(rows))
+        found = yield admin.sql(f"select e.seq, {AT_REST[table]} {chosen}", seqs=admin.values(rows), soon_s=DUE_SOON_S)
+        if {seq for seq, at_rest in found.rows if at_rest or rows[seq] in free} != rows.keys():
+            return False
+    return "outbox" not in lanes or not (yield from store.erasure.passed_by_relays(list(lanes["outbox"])))
+
+
+def delete_events(admin: AdminSteps, table: EventTable, seqs: Collection[int]) -> Steps[None]:
+    """Deletes rows of ``outbox``, ``held`` or ``delayed``. ``add`` goes on refusing their ids."""
+    yield from admin.insert_new(
+        f"insert into {{s}}.given_ids (id, source) select id, source from {{s}}.{table} where seq {{any:seqs}} and type <> ''",
+        seqs=admin.values(seqs),
+    )
+    yield admin.change(f"delete from {{s}}.{table} where seq {{any:seqs}}", seqs=admin.values(seqs))
+
+
+def delete_timer(admin: AdminSteps, source: str, name: str, id: str) -> Steps[bool]:
+    """Returns False if the timer has fired, or was set again with another event."""
+    deleted = yield admin.sql(
+        "delete from {s}.timers where source = :source and name = :name and id = :id", source=source, name=name, id=id
+    )
+    return bool(deleted.count)
+
+
+def erase_kept(admin: AdminSteps, page: int, ids: Collection[str]) -> Steps[None]:
+    """Takes events out of a kept page, and out of the manifests that are made from it from now on."""
+    for (packed,) in (yield admin.sql("select events from {s}.kept where id = :page {lock}", page=page)).rows:
+        rows = [row for row in msgspec.msgpack.decode(packed) if row[_ID].decode(errors="replace") not in ids]
+        by_type: dict[str, list[str]] = {}
+        for row in rows:
+            by_type.setdefault(row[_TYPE], []).append(row[_ID].decode(errors="replace"))
+        events = msgspec.msgpack.encode(rows)
+        yield admin.change(
+            "update {s}.kept set count = :count, size = :size, ids = :ids, events = :events where id = :page",
+            page=page,
+            count=len(rows),
+            size=len(events),
+            ids=msgspec.json.encode(by_type),
+            events=events,
+        )
+
+
+# A consumer's messages
+
+
+def lock_unless_leased(admin: AdminSteps, queue: Queue) -> Steps[bool]:
+    """Locks a waiting key, which no worker can then lease. Returns False if one has a lease on it already."""
+    found = yield admin.sql(
+        "select lease_until > {leaseclock} and lease_until < {lease:longest_s} "
+        f"from {{s}}.blocked_keys where {KEY} {{lock}}",
+        **queue._asdict(),
+        **admin.lease_clock(),
+        longest_s=_LEASE_MAX_S,
+    )
+    return not any(is_leased for (is_leased,) in found.rows)
+
+
+def lock_parked(admin: AdminSteps, queue: Queue, position: int) -> Steps[tuple[int | None] | None]:
+    """Locks a parked message, and returns the dead letter from which it was redriven. None if it is gone."""
+    found = yield admin.sql(
+        f"select dead_letter from {{s}}.parked where {KEY} and position = :position {{lock}}",
+        **queue._asdict(),
+        position=position,
+    )
+    return next(((letter,) for (letter,) in found.rows), None)
+
+
+def add_discarded(admin: AdminSteps, consumer: int, names: Collection[Name]) -> Steps[list[str]]:
+    """Writes inbox rows for those of these messages that have none, and returns their ids. Without a hash, every copy of one
+    is a duplicate."""
+    added = yield from admin.insert_new(
+        "insert into {s}.inbox (consumer, source, id, state, hash) select :consumer, source, id, 'x', cast('' as {type:blob}) "
+        "from {rows:names id text, source text} where true order by id, source",
+        returning="id",
+        consumer=consumer,
+        names=json.dumps([{"source": source, "id": id} for source, id in names], ensure_ascii=False),
+    )
+    return [id for (id,) in added.rows]
+
+
+def erase_dead_letters(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
+    """Empties those of these dead letters that are closed. They become ``done``, since a discarded one can be redriven. Their
+    rows stay, because they recognise further copies of a conflict, of an edited message, and of a record without an id."""
+    yield admin.change(
+        "update {s}.dead_letters set state = 'done', body = null, headers = :headers, error = :error, history = '[]', "
+        "keyed = false, key = null, record_key = null where id {any:ids} and state in ('done', 'discarded')",
+        ids=admin.values(ids),
+        headers=pack_headers([]),
+        error=erased.ERROR,
+    )
+    yield admin.change(
+        "update {s}.audit set reason = '' where target {text:targets} and reason <> ''",
+        targets=admin.values(f"dead letter {id}" for id in ids),
+    )
+
+
+def erase_mention(admin: AdminSteps, mention: Mention) -> Steps[None]:
+    """Leaves a row of ``runs`` or ``sessions`` that a worker has locked."""
+    if mention.table == "audit":
+        yield admin.change("update {s}.audit set target = 'an erased key', reason = '' where id = :id", id=mention.ref[0])
+    elif mention.table == "resent_keys":
+        topic, key = mention.ref
+        yield admin.change("delete from {s}.resent_keys where topic = :topic and key = :key", topic=topic, key=key)
+    else:
+        column = "id" if mention.table == "runs" else "name"
+        row, call = mention.ref
+        yield admin.change(
+            f"update {{s}}.{mention.table} set call = '' where {column} = "
+            f"(select {column} from {{s}}.{mention.table} where {column} = :row and call = :call {{skip}})",
+            row=row,
+            call=call,
+        )
+
+
+# Rows that have only a message's id
+
+
+def count_results(admin: AdminSteps, consumers: Collection[int], names: Sequence[Name]) -> Steps[Counter[str]]:
+    """Alone. Counts by table the rows that ``erase_results`` would change."""
+    counts = Counter[str]()
+    for table, (condition, _) in _RESULTS.items():
+        found = yield admin.sql(
+            f"select count(*) from {{s}}.{table} where {condition}",
+            consumers=admin.values(consumers),
+            **admin.names(names),
+            **_ERASED,
+        )
+        counts[table] = found.rows[0][0]
+    return +counts
+
+
+def erase_results(admin: AdminSteps, consumers: Collection[int], names: Sequence[Name]) -> Steps[None]:
+    """Removes what outside calls, handlers and receivers have answered to these messages. States and hashes stay."""
+    params = {"consumers": admin.values(consumers), **admin.names(names), **_ERASED}
+    decided = yield admin.sql(
+        f"select name, result from {{s}}.effects where {_RESULTS['effects'][0]} and decided_by = 'done'", **params
+    )
+    for name, result in decided.rows:  # an operator has typed this result, and the job of that redrive has it too
+        yield admin.change(
+            f"update {{s}}.redrive_jobs set decisions = '[]' where {admin.contains('decisions', 'decision')} "
+            "and (next_at is null or id not in (select job from {s}.redrive_letters where sent = 0))",
+            decision=json.dumps(f"{name}=done:{bytes(result or b'null').decode()}"),
+        )
+    for table, (condition, change) in _RESULTS.items():
+        yield admin.change(f"update {{s}}.{table} set {change} where {condition}", **params)
+
+
+def waiting_requests(admin: AdminSteps, names: Sequence[Name]) -> Steps[list[Name]]:
+    """Alone. Returns those of these messages for whose reply a caller waits."""
+    found = yield admin.sql(
+        "select source, id from {s}.requests where (id, source) in {names} and replied_at is null and deadline > {now}",
+        **admin.names(names),
+    )
+    return [(source, id) for source, id in found.rows]
+
+
+def erase_task(store: Store, source: str, id: str) -> Steps[None]:
+    """Removes the arguments and errors of a call, and cancels it if it waits. Leaves one that runs. The row of a call that has
+    succeeded is deleted, since without its value it would be a wrong result."""
+    admin = store.admin
+    one = "where id = :id and source = :source"
+    yield admin.sql(f"select 1 from {{s}}.tasks {one} {{lock}}", id=id, source=source)
+    if (found := (yield from tasks.read(store, source, id))) is None:
+        return
+    call, progress, markers = found
+    if any(marker.worker_lives is not False for marker in markers):
+        return
+    if progress.status == "succeeded":
+        yield admin.change(f"delete from {{s}}.tasks {one}", id=id, source=source)
+        return
+    at = progress.finished_at or rfc3339((yield from now_s(admin)))
+    history = [{"at": at, "error": erased.ERROR}]
+    yield admin.change(
+        f"update {{s}}.tasks set call = :call, state = :state, outcome = :outcome, unique_key = null {one}",
+        id=id,
+        source=source,
+        call=json.dumps(json.loads(call.call) | {"args": [], "kwargs": {}, "erased": True}),
+        state="cancelled" if progress.status == "waiting" else call.state,
+        outcome=tasks.Progress("failed" if progress.status == "failed" else "cancelled", 1, history, finished_at=at).text(),
+    )

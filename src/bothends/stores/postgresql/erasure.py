@@ -1,0 +1,34 @@
+"""Tells on PostgreSQL which rows of the outbox are published, and whether single rows can be deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from bothends.stores.common.erasure import ErasureSteps
+from bothends.stores.postgresql.dialect import PostgresqlAdmin
+from bothends.stores.postgresql.identity import is_moved
+from bothends.stores.postgresql.moved_outbox import missing_identities
+from bothends.stores.postgresql.rotation import CURSORS
+from bothends.stores.steps import Steps
+
+__all__ = ["PostgresqlErasure"]
+
+
+class PostgresqlErasure(ErasureSteps):
+    def __init__(self, texts: PostgresqlAdmin) -> None:
+        self._texts = texts
+
+    def passed_by_relays(self, seqs: Sequence[int]) -> Steps[set[int]]:
+        """In a database that was moved, the cursors prove nothing until a relay has made them fit."""
+        if (yield from is_moved(self._texts)):
+            return set()
+        found = yield self._texts.sql(
+            f"with cursors as materialized ({CURSORS}) select o.seq from {{s}}.outbox o join cursors c "
+            "on c.lane = {s}.lane(o.key, o.seq) where o.seq {any:seqs} and o.seq <= c.hwm "
+            "and pg_visible_in_snapshot(o.xid, c.snapshot)",
+            seqs=self._texts.values(seqs),
+        )
+        return {seq for (seq,) in found.rows}
+
+    def needed_for_deletes(self) -> Steps[list[str]]:
+        return list((yield from missing_identities(self._texts)))

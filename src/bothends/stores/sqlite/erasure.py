@@ -1,0 +1,18 @@
+"""Keeps erased content out of an SQLite file and its write-ahead log."""
+
+from __future__ import annotations
+
+from bothends.stores.common.erasure import ErasureSteps
+from bothends.stores.steps import Sql, Steps
+
+__all__ = ["SqliteErasure"]
+
+
+class SqliteErasure(ErasureSteps):
+    def overwrite_deleted(self) -> Steps[None]:
+        yield Sql("pragma secure_delete = on")
+
+    def empty_log(self) -> Steps[bool]:
+        """Waits for readers and writers as long as the connection's busy timeout."""
+        [(is_busy, _, _)] = (yield Sql("pragma wal_checkpoint(truncate)")).rows
+        return not is_busy
