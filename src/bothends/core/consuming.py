@@ -85,6 +85,8 @@ class Failure:
     """JSON array: ``[{"at":..., "attempt":..., "error":..., "traceback":...}]``."""
     hold: bool
     """Whether the key stays held behind a dead message."""
+    is_excused: bool = False
+    """Whether it has cost no attempt, because another system is unavailable."""
 
 
 def judge(

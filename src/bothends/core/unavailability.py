@@ -153,4 +153,4 @@ def as_outage(judged: Failure, error: BaseException, wait: Wait, *, is_excused: 
         del earlier[-1]  # it was excused
     history = json.dumps([*earlier, entry | {"outage": msgspec.to_builtins(wait)}], ensure_ascii=False)
     failure = replace(judged, reason=REASON, fingerprint=fingerprint(error, REASON), history=history, delay_s=delay_s)
-    return replace(failure, fate="retry", attempts=judged.attempts - 1, hold=False) if is_excused else failure
+    return replace(failure, fate="retry", attempts=judged.attempts - 1, hold=False, is_excused=True) if is_excused else failure

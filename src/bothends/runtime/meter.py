@@ -95,7 +95,7 @@ def _delivered(record: Delivered) -> Iterator[tuple[Series, Sequence[float]]]:
     processed = Outcome.PROCESSED
     for one in record.deliveries:
         if one.outcome is not processed:
-            failed += one.failure is not None and one.outcome in (Outcome.PARKED, Outcome.DEAD)
+            failed += one.failure is not None and not one.failure.is_excused and one.outcome in (Outcome.PARKED, Outcome.DEAD)
         elif one.message is not None and one.message.time:
             try:
                 seconds = max(0.0, now - datetime.fromisoformat(one.message.time).timestamp())

@@ -62,6 +62,7 @@ def clock_forward(store: Store, seconds: float) -> Steps[None]:
     for name, columns in _TIMES:
         yield from earlier(store, name, columns, seconds)
     yield store.admin.change("update {s}.inbox set expires = expires - :by where expires is not null", by=float(seconds))
+    yield store.admin.change("update {s}.outages set since = since - :by, next_at = next_at - :by", by=float(seconds))
     yield store.admin.change(
         "update {s}.limit_counters set slot_at = slot_at - :by, expires = expires - :by", by=float(seconds)
     )

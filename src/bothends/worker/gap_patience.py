@@ -18,8 +18,8 @@ _AWAY_S = 5.0
 
 
 class GapPatience:
-    """Gives waiting messages the time back in which this worker had a backlog, or could not use a server. Only the
-    maintenance thread may use this."""
+    """Gives waiting messages the time back in which this worker had a backlog, or could not use a server or another
+    system. Only the maintenance thread may use this."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
@@ -36,7 +36,7 @@ class GapPatience:
         if not config.consumer.sequenced:
             return
         with shared.in_flight_lock as in_flight:
-            behind = in_flight.has_lasting_backlog()
+            behind = in_flight.has_lasting_backlog() or config.outages.is_tripped
         if behind or passed_s > _AWAY_S or outages.lasting({shared.group, config.group}, 0.0) is not None:
             self._owed_s += passed_s
         if self._owed_s > 0:

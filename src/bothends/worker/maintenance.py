@@ -111,6 +111,7 @@ class Maintenance:
         self._abandoned_sessions: list[Session] = []
         self._has_retry_work = self._must_measure_parked = True
         self._is_parking_full = False
+        self._must_read_circuits = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
         """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
         thread writes it."""
@@ -136,6 +137,7 @@ class Maintenance:
         unseen = self._membership is not None and abs(news.unseen_s) > self._config.store.hosts.seen_every_s
         self._last_poll_result = news
         self._lines.note_poll_result(has_lines=news.has_lines)
+        self._must_read_circuits = news.has_outages or self._config.outages.is_active()
         self.owes_report = unseen or self._processed > 0
         self._lease_at = math.inf if news.due_s is None else now + news.due_s
         with self._in_flight_lock as in_flight:
@@ -226,6 +228,7 @@ class Maintenance:
             self._report_stalls,
             self._report_waits_and_deadlocks,
             self._retry_too_new_events,
+            self._refresh_circuits,
             self._attend_to_lines,
             self._lease_due_keys,
             self._pause_if_too_much_parked,
@@ -413,6 +416,11 @@ class Maintenance:
                 redelivered=counts["redelivered"],
             )
         )
+
+    def _refresh_circuits(self) -> None:
+        if self._must_read_circuits:
+            self._execute_without_transaction(self._config.outages.refresh(self._config))
+            self._must_read_circuits = False
 
     def _attend_to_lines(self) -> None:
         if self._execute_without_transaction(self._lines.wake_keys()):

@@ -49,6 +49,8 @@ _OURS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"^update \S*effects\b.*'completed'", "keeps the result of the outside call"),
         (r"^update \S*effects\b", "notes how the outside call ended"),
         (r"\bfrom \S*effects\b", "looks for the result of the outside call"),
+        (r"^(insert into|update) \S*outages\b", "notes whether the other system answers"),
+        (r"\bjoin \S*outages\b", "asks whether the other system is down"),
         (r"^(insert into|update) \S*consumers\b", "registers the consumer"),
         (r"^update \S*blocked_keys\b", "takes a key whose time has come"),
         (r"^delete from \S*blocked_keys\b", "frees the key"),

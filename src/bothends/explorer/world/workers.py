@@ -33,6 +33,7 @@ from bothends.handling.transactions.commands import Commands, Commit, Control, H
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read
 from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
 from bothends.service import Consumer
@@ -55,6 +56,8 @@ TOGETHER_MAX = 3
 DRIVES_MAX = 20
 """Largest number of times that a batch runs again because the database was unavailable."""
 _PAUSE_S = 0.05
+_OUTAGE_PATIENCE_S = 30.0
+"""Seconds after which a message spends attempts on a system that stays unavailable, so that each search ends."""
 DELIVERING_S, ACKNOWLEDGING_S = 0.73, 0.81
 """Seconds by which the clock moves. Together they are more than a second, so that two runs of a handler see different times.
 No sum of them equals a backoff."""
@@ -182,6 +185,7 @@ class ExploredIntake:
             lease_s=lease_s,
             now=clock.now,
             random=lambda: 0.0,
+            outages=OutageGate(patience_s=_OUTAGE_PATIENCE_S, sets_aside=False),
         )
         self.ask(store.inbox.wake_schema(self.plan.number))
         self.plan.suspects.load(self.ask(self.plan.open_runs()))

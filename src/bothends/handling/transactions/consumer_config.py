@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from bothends.core.retry import Retry
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.crash_suspects import CrashSuspects
+from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.handling.transactions.verdict import Silence
 from bothends.registry import Registry
 from bothends.stores import Store
@@ -66,6 +67,11 @@ class ConsumerConfig:
     """The types for which only another release of the consumer has had a handler, each with the Unix time when it left."""
     gates: Sequence[Gate] = ()
     """What may make its messages wait at no attempt, in the order in which it is asked."""
+    outages: OutageGate = field(default_factory=OutageGate)
+    """Becomes the first of the gates, so that a message that is set aside uses up no limit."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "gates", (self.outages, *(gate for gate in self.gates if not isinstance(gate, OutageGate))))
 
     @property
     def id_name(self) -> str:

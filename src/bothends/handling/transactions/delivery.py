@@ -15,6 +15,7 @@ from bothends.codecs.cloudevents import from_record
 from bothends.codecs.debezium import unpacked
 from bothends.codecs.outbox_rows import sequence_of
 from bothends.codecs.resent import Resent, find, hidden
+from bothends.core.circuit import Circuit
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error, text_of
@@ -22,6 +23,7 @@ from bothends.core.limits import Use
 from bothends.core.message_names import cause_of_task, task_of
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import Outcome
+from bothends.core.unavailability import OnceCalls
 from bothends.errors import Undecodable
 from bothends.events import queue_of
 from bothends.message import Message, Record
@@ -101,6 +103,10 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether a timeout was not charged to it, because the database may have caused it. The next one is."""
     unknown: dict[str, OutcomeUnknown] | None = None
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
+    calls: OnceCalls | None = None
+    """What the ``ctx.once`` calls of its latest run have shown of other systems."""
+    circuit: Circuit | None = None
+    """Its handler's circuit, as it was before its latest run."""
     sequence: tuple[Entity, int] | None = None
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES

@@ -40,6 +40,7 @@ from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRun
 from bothends.handling.transactions.gates import Passage
 from bothends.handling.transactions.marker_calls import OpenCall, call_of
 from bothends.handling.transactions.on_dead import OnDeadCall, note_unanswered_commit, plan_on_dead, resume_on_dead
+from bothends.handling.transactions.outage_gate import OutageFailure
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.replies import expire, expire_unless_begun
 from bothends.handling.transactions.sequences import find_out_of_sequence
@@ -507,7 +508,7 @@ class HandlerTransaction(ABC):
                 self._messages_max = min(head.preceding_runs, self._messages_max or head.preceding_runs)
         except HandlerFailed as failed:
             yield Control.ROLLBACK
-            self._attribute_failure(failed.deliveries, failed.error)
+            yield from self._handle_failed_call(failed.deliveries, failed.error)
             self.discarded_runs.rolled_back("a handler of its transaction has failed")
         except PipelineFailed as failed:
             yield Control.ROLLBACK
@@ -538,6 +539,8 @@ class HandlerTransaction(ABC):
             if head.outcome is not None:
                 yield from self._execute_bookkeeping(self._delete_start_marker())  # a duplicate's COMMIT leaves it
                 yield from self._execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
+        if self.config.outages.is_active():
+            yield from self.config.outages.note_successes(self.config, part)
 
     def _prepare_runs(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
         """Decides what the transaction will call, and commits what must be known if that kills the process."""
@@ -594,6 +597,14 @@ class HandlerTransaction(ABC):
         for delivery in part:
             delivery.must_run_unbatched |= delivery.pipelined
 
+    def _handle_failed_call(self, deliveries: Sequence[Delivery], error: BaseException) -> Commands[None]:
+        head = deliveries[0]
+        is_alone = len(deliveries) == 1 and not self._succeeded_count and self._on_dead is None
+        if is_alone and (outage := (yield from self.config.outages.note_failure(self.config, head, error))) is not None:
+            self._count_failed_attempt(head, error, outage)
+        else:
+            self._attribute_failure(deliveries, error)
+
     def _attribute_failure(self, deliveries: Sequence[Delivery], error: BaseException) -> None:
         """Charges a failed run to its message, if only that message can be to blame. Several messages of one call get
         calls of their own. A message that ran after others in its transaction runs again alone, since their writes may
@@ -617,13 +628,13 @@ class HandlerTransaction(ABC):
         else:
             self._count_failed_attempt(delivery, error)
 
-    def _count_failed_attempt(self, delivery: Delivery, error: BaseException) -> None:
+    def _count_failed_attempt(self, delivery: Delivery, error: BaseException, outage: OutageFailure | None = None) -> None:
         if delivery.on_dead is not None:  # the dead letter stays as it is
             delivery.on_dead.fail(error)
             return
         judged = partial(
             judge,
-            self.config.retry_of(delivery.handler),
+            self.config.retry_of(delivery.handler) if outage is None else outage.retry,
             attempts=delivery.attempts,
             crashes=delivery.crashes,
             history=delivery.history,
@@ -632,8 +643,9 @@ class HandlerTransaction(ABC):
             hide=delivery.hide,
             about=delivery.about_run,
         )
-        failure = judged(error)
-        if failure.fate == "dead" and (unknown := list((delivery.unknown or {}).values())):  # no later run will notice it
+        failure = judged(error) if outage is None else outage.applied_to(judged(error), error)
+        # No later run will notice an unknown outcome, or only after the outage.
+        if (failure.fate == "dead" or outage is not None) and (unknown := list((delivery.unknown or {}).values())):
             failure = judged(error := caused(unknown[0], error))
         if failure.fate == "dead" and sentry.active() is not None:
             delivery.error = error

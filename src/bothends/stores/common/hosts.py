@@ -46,6 +46,8 @@ class News(NamedTuple):
     """Seconds since a worker has last said that it is alive. Below zero if the clock was set back."""
     has_lines: bool = False
     """Whether keys wait in a line."""
+    has_outages: bool = False
+    """Whether a handler has a circuit, because it has lately found another system unavailable."""
 
 
 class Look(NamedTuple):
@@ -73,6 +75,7 @@ _LOOK = """
         (select q.reached from {s}.sequences q where q.consumer = c.id and q.topic = :topic and q.key = :key),
         (select 1 from {s}.blocked_keys b where b.consumer = c.id and b.state = 'waiting' and b.line is not null
          order by b.line limit 1),
+        (select 1 from {s}.outages o where o.consumer = c.id order by o.handler limit 1),
         {age:c.seen_at}, (select 1 from {s}.redrive_jobs where next_at <= {now} order by next_at limit 1), {unix}
     from {s}.consumers c where c.id {any:consumers}"""
 
@@ -101,8 +104,9 @@ class HostSteps:
                 planned_s or 0,
                 unseen_s,
                 bool(lines),
+                bool(outages),
             )
-            for id, paused, full, parked, late_s, planned_s, lines, unseen_s, _, _ in found.rows
+            for id, paused, full, parked, late_s, planned_s, lines, outages, unseen_s, _, _ in found.rows
         }
         return Look(news, bool(found.rows[0][-2]), found.rows[0][-1]) if found.rows else Look(news, False, None)
 
