@@ -39,6 +39,7 @@ NAMES = (
     "rebalance",
     "failing_key",
     "urgent",
+    "limits",
     "backlog",
     "growth",
     "keeping",

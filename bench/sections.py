@@ -370,6 +370,18 @@ Behind {backlog} tasks of {task_ms} ms in its queue's topic, a Django task with 
 `enqueue` is called, in {rounds} rounds. The project has the default settings, one relay and one worker. Behind long tasks it
 waits until one of them ends.
 """,
+    "limits": """\
+## Limits
+
+{workers} workers with `rate="10/s"` get {calls_per_s} calls a second through an API that counts a sliding window. It refuses
+{refused_percent} % of them. With `running=3` it sees at most {most_running} at once, and a killed worker's slot is used
+again after {slot_free_leases} leases. Behind one tenant's {fairness_events} limited events, those of others are done after
+{others_s} s with PostgreSQL as the broker, and after {others_on_kafka_s} s with Kafka.
+That tenant goes on at {tenant_per_s} events/s.
+
+An event costs a worker {none_us} µs of processor time without a limit, {rate_us} µs with a rate that is never reached, and
+{tenant_us} µs with `rate`, `running` and `by`. An event that is parked and woken costs a transaction of its own besides.
+""",
     "backlog": """\
 ## A large backlog
 

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from bothends.contexts import AsyncContext as AsyncContext
     from bothends.contexts import BatchContext as BatchContext
     from bothends.contexts import Context as Context
+    from bothends.core.limits import Limit as Limit
     from bothends.core.retry import Retry as Retry
     from bothends.core.timers import TimerSet as TimerSet
     from bothends.errors import AddError as AddError
@@ -70,6 +71,7 @@ _ROOMS = {
     "codecs.timer_calls": "TimerOptions",
     "context_timers": "AsyncContextTimers ContextTimers",
     "contexts": "AsyncBatchContext AsyncContext BatchContext Context",
+    "core.limits": "Limit",
     "core.retry": "Retry",
     "core.timers": "TimerSet",
     "errors": "AddError BothendsError ConfigError DuplicateEventId EffectNotAllowed EventNotAwaited "

@@ -65,6 +65,10 @@ FIGURES = {
     },
     "tasks": {f"bothends_{what}" for what in ("per_s", "enqueue_ms", "caller_cpu_ms", "worker_cpu_ms")},
     "urgent": {"wait_s", "longest_s"},
+    "limits": {
+        *("refused_percent", "calls_per_s", "most_running", "slot_free_leases", "others_s", "others_on_kafka_s"),
+        *("tenant_per_s", "none_us", "rate_us", "tenant_us"),
+    },
     "failing_key": {"healthy_per_s", "failing_per_s", "healthy_p99_ms", "failing_p99_ms", "throughput_ratio", "p99_ratio"},
     "backlog": {"small_per_s", "large_per_s", "slowest_window_per_s", "rss_max_mb", "rss_growth_mb", "ratio"},
     "pinned": {
@@ -167,6 +171,7 @@ GOALS = {
     "enqueue": [1.1, 1.1, 1.08, 1.05],
     "tasks": [],
     "urgent": [2],
+    "limits": [1, 9, 3, 2, 60, 60],
     "failing_key": [0.95, 1.05],
     "backlog": [0.8, 200],
     "growth": [1.1] * 3,
@@ -192,6 +197,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "enqueue": {"ROUNDS_QUICK": 1, "ROUND": 2, "WARM_ROUNDS": 0},
     "tasks": {},
     "urgent": {"BACKLOG_QUICK": 100},
+    "limits": {},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
     "growth": {"SIZES_QUICK": (0, 200), "HANDLED_QUICK": 20, "ADDED_QUICK": 5, "SMALL": 300},

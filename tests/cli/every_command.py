@@ -28,7 +28,7 @@ import os
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
-from bothends import Context, Retry, Service, command, event
+from bothends import Context, Limit, Retry, Service, command, event
 from bothends.explorer import case
 
 @event("order.placed", key="order", topic="NAME.events")
@@ -66,7 +66,7 @@ def reserve(placed: Placed, ctx: Context) -> None:
 def change(changed: Changed, ctx: Context) -> None:
     note(changed.order)
 
-@service.consumer("quotes", owner="team").handle(Quote)
+@service.consumer("quotes", owner="team", limit=Limit("quotes", rate="100/s", running=2)).handle(Quote)
 def quote(request: Quote, ctx: Context) -> None:
     ctx.reply(Placed(request.order, "quoted"))
 
@@ -249,6 +249,9 @@ def _look(tour: _Tour, accepted_risks: tuple[str, ...]) -> None:
     assert [event["id"] for event in tour("trace", "--key", "good")] == ["id-good"]
     assert [flow["added_by"] for flow in tour("topics map") if flow["event"] == "order.changed"] == [[tour.name]]
     assert stock in [row["consumer"] for row in tour("consumers list")]
+    assert tour("limits set", "quotes", "--running", "3", "--yes")["changed"]
+    assert [row["running"] for row in tour("limits list")] == [3]
+    assert tour("limits reset", "quotes", "--yes")["changed"]
     assert tour("consumers pause", stock, "--yes")["changed"]
     assert tour("consumers resume", stock, "--yes")["changed"]
     assert tour("dead list", "--outbox") == tour("keys list", "--outbox") == tour("missing list")["events"] == []

@@ -5,7 +5,7 @@ from dataclasses import dataclass, make_dataclass, replace
 from datetime import datetime, timedelta
 from types import ModuleType
 
-from bothends import ForeignJson, Permanent, Retry, Service, event
+from bothends import ForeignJson, Limit, Permanent, Retry, Service, event
 from tests.histories.clock import DAY_S, HOUR_S
 
 MODULE = "histories_application"
@@ -37,6 +37,7 @@ class Consumer:
     inbox: bool = True
     has_format: bool = False
     is_renamed: bool = False
+    is_limited: bool = False
 
     @property
     def name(self):
@@ -102,6 +103,7 @@ def declare(release, urls, failures):
             format=ForeignJson(id="id", type_field="type") if one.has_format else None,
             retry=Retry(first_s=HOUR_S, cap_s=HOUR_S),
             concurrency=1,
+            limit=Limit("each-key", rate="2/s", running=1, by="key") if one.is_limited else None,
         )
         for handler in one.handlers:
             function = _function(handler, one, failures)

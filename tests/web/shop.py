@@ -17,7 +17,7 @@ import msgspec
 import uvicorn
 from starlette.testclient import TestClient
 
-from bothends import Context, Service, event
+from bothends import Context, Limit, Service, event
 from bothends.admin import dead_letters
 from bothends.app import of
 from bothends.brokers import open_broker
@@ -78,7 +78,9 @@ class Shop:
         self.service = Service(
             "inventory", database=store.url, broker=f"embedded:///{folder}/events.db", outbox_keep=timedelta(days=7)
         )
-        self.stock = self.service.consumer("stock", owner="team-stock", runbook="https://wiki.example/stock")
+        self.stock = self.service.consumer(
+            "stock", owner="team-stock", runbook="https://wiki.example/stock", limit=Limit("warehouse", rate="1000/s")
+        )
         self.handled: list[OrderCreated] = []
 
         @self.stock.handle(OrderCreated)
@@ -260,6 +262,7 @@ class Shop:
     def fields(self, route: Route) -> dict[str, Any]:
         """Returns values with which the route works."""
         values = self.values | (self.of_resend if route.path.endswith("/resend") else {})
+        values |= {"name": "warehouse", "running": 3} if "/limits/" in route.path else {}
         return {
             name: values[name] for name in route.takes.__struct_fields__ if name in values and f"{{{name}}}" not in route.path
         }

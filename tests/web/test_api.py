@@ -58,7 +58,7 @@ def test_every_view_answers_as_the_openapi_document_says(shop: Shop) -> None:
 @pytest.mark.parametrize("route", [one for one in ROUTES if (one.method, one.format) == ("POST", "json")], ids=lambda r: r.path)
 def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: Shop, route: Route) -> None:
     client = shop.client()
-    if undone := {"release": "hold", "resume": "pause"}.get(route.work.__name__):
+    if undone := {"release": "hold", "resume": "pause", "reset_limit": "set_limit"}.get(route.work.__name__):
         shop.send(client, next(one for one in ROUTES if one.work.__name__ == undone))
     shown = f"/api/key?consumer={STOCK}&key=k1" if "/key/" in route.path else LETTER
     shop.values |= {"version": client.get(shown).json()["version"], "until": str(date.today() + timedelta(5))}
@@ -222,7 +222,7 @@ def test_messages_of_another_application_in_the_database_are_out_of_reach(shop: 
     shop.delayed(-3, "secret", b"k1", source="payroll")
     shop.values["event_id"] = "secret"
     before = shop.tables()
-    for route in ROUTES:
+    for route in (route for route in ROUTES if not route.path.endswith("/limits/set")):  # that limit is this application's
         assert "eve@" not in shop.send(shop.client(), route).text, route.path
     assert shop.tables() == before
     found = {one["id"] for one in shop.client().get("/api/message?q=k1").json()["events"]}
@@ -240,7 +240,19 @@ def test_pages_of_an_application_that_has_never_run(new_shop: Shop) -> None:
 def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://me:hunter2@{nobody}/shop")
     client = shop.client()
-    for path in ("/", "/running", "/scheduled", "/causes", "/keys", "/consumers", "/outbox", "/missing", "/audit", "/settings"):
+    for path in (
+        "/",
+        "/running",
+        "/scheduled",
+        "/causes",
+        "/keys",
+        "/consumers",
+        "/limits",
+        "/outbox",
+        "/missing",
+        "/audit",
+        "/settings",
+    ):
         text = client.get(path).text
         assert "cannot be read" in text
         assert not re.search('All is well|class="empty"|hunter2', text)

@@ -195,7 +195,10 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         page.get_by_text("Pause…").click()
         press(page, "Pause", "Now", "Resume", "Outbox", "Retry now")
         act_on_missing_events(page)
-        press(page, "Scheduled")
+        press(page, "Limits")
+        page.get_by_text("Change…").click()
+        page.get_by_label("Most runs at once").fill("3")
+        press(page, "Set the limit", "Reset", "Scheduled")
         page.get_by_text("Cancel…").first.click()
         press(page, "Cancel it", "order.created")
         page.get_by_text("Run now…").click()
@@ -222,6 +225,8 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         "outbox resend",
         "outbox resend",
         "missing dismiss",
+        "limits set",
+        "limits reset",
         "scheduled cancel",
         "scheduled run",
     ]

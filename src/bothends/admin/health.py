@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
 
 from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.limit_findings import find_stuck_lines
 from bothends.admin.status_types import (
     AppStatus,
     ConsumerNumbers,
@@ -297,6 +298,7 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
         *_dead_and_blocked(name, status),
         *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in problems),
         *_stalled(name, status),
+        *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in find_stuck_lines(status)),
         *_misspelt(name, status),
         *_duplicates(name, status["hours"]),
         *_not_consuming(name, status),
@@ -310,7 +312,11 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
 def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     """Finds messages that wait, or may wait, while no worker is alive."""
     found = []
-    waiting = (status["lag"] or 0) + (0 if status["held_keys"] == status["parked_keys"] else status["parked"])
+    waiting = (
+        (status["lag"] or 0)
+        + status.get("waiting", 0)
+        + (0 if status["held_keys"] == status["parked_keys"] else status["parked"])
+    )
     if waiting and not status["worker_alive"]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]

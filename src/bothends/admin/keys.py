@@ -36,7 +36,7 @@ _STATES = {"retrying": "parked"}
 
 ``parked``: its first message waits for its next try. ``held``: a dead letter blocks it, until an operator acts. ``schema``: it
 waits for a worker that knows a newer event version. In all three, the key's later messages are parked behind it.
-``gap``: one message waits alone for an earlier version of its entity.
+``gap``: one message waits alone for an earlier version of its entity. ``waiting``: it stands in a line, at no attempt.
 """
 
 
@@ -55,7 +55,7 @@ def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: i
             "name": one.name,
             "state": _STATES.get(one.state, one.state),
             "age_s": round(one.age_s, 1),
-            "next_at": None if one.state == "held" else one.next_at,
+            "next_at": None if one.state in ("held", "waiting") else one.next_at,
             "waiting": at_least(one.waiting, one.waiting >= COUNT_MAX),
         }
         for one in found
@@ -161,7 +161,7 @@ def skip(
     else:
         head = yield from key_rows.lock_head(admin, found.queue)
         crashed = [] if head is None else (yield from crashed_with(admin, found.queue.consumer, head.source, head.id))
-        if found.state == "retrying" and (head is None or not (head.failures or crashed)):
+        if found.state in ("retrying", "waiting") and (head is None or not (head.failures or crashed)):
             return "its first message has not failed, so nothing was skipped"  # usually another operator has just skipped it
         if head is not None:
             yield from key_rows.end_lease(admin, found.queue)

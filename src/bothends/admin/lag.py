@@ -117,7 +117,7 @@ def _add_pace(consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[]
     rate = consumer["processed_per_s"] if consumer["worker_alive"] else 0.0
     if consumer["lag"] is not None:
         consumer["drain_s"] = drain_s(consumer["lag"], 0.0, rate)
-    if rate or consumer["paused"] or consumer["parked_full"]:
+    if rate or consumer["paused"] or consumer["parked_full"] or consumer["waiting"]:  # lines have findings of their own
         return
     starts = troubles.series(consumer["start_ages_s"], patience_s)
     progress_s = math.inf if consumer["progress_age_s"] is None else consumer["progress_age_s"]

@@ -13,6 +13,7 @@ from bothends.service import Consumer
 from bothends.stores.consumers import Recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
+from bothends.stores.operations.line_rows import count_waiting
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
@@ -37,7 +38,7 @@ def left_behind(
         row = by_id[number]
         letters = yield from causes.of_consumer(admin, number)
         dead = letters["dead"] - letters["dead_on_hold"]
-        parked = yield from consumer_counts.parked(admin, number, COUNT_MAX)
+        parked = (yield from consumer_counts.parked(admin, number, COUNT_MAX)) or (yield from count_waiting(admin, number))
         if dead or parked:
             successor = yield from _successor(admin, row, declared, started_s, age_s)
             (warnings if successor is None else findings).append(

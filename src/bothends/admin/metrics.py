@@ -15,6 +15,7 @@ from bothends.admin import status
 from bothends.admin.console import Console
 from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
+from bothends.admin.limit_findings import find_stuck_lines
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.app import App
 from bothends.stores.consumers import recorded
@@ -152,6 +153,7 @@ def _of_consumer(one: ConsumerStatus, more: _More, hooks: StatusHooks) -> dict[S
         "consumer_paused": one["paused"],
         "parked_messages": one["parked"],
         "parked_keys": one["parked_keys"],
+        "waiting_messages": one["waiting"],
         "parked_oldest_age_seconds": one["oldest_parked_age_s"] or 0,
         "parked_full": one["parked_full"],
         "held_keys": one["held_keys"],
@@ -160,6 +162,7 @@ def _of_consumer(one: ConsumerStatus, more: _More, hooks: StatusHooks) -> dict[S
         "dead_letters_on_hold": one["dead_on_hold"],
         "dead_letter_oldest_age_seconds": one["oldest_dead_age_s"] or 0,
     }
+    plain["consumer_troubles"] += len(find_stuck_lines(one))
     plain |= hooks.gauges(one)
     if job is not None:
         plain["job_late_seconds"] = job["late_s"]
@@ -174,6 +177,9 @@ def _of_consumer(one: ConsumerStatus, more: _More, hooks: StatusHooks) -> dict[S
             plain["consumer_drain_seconds"] = math.inf if one["drain_s"] is None else one["drain_s"]
     found: dict[Series, float] = {(metric, name): value for metric, value in plain.items()}
     found["consumer_info", name, one["owner"], one["runbook"] or ""] = 1
+    for wait in one["limits"]:
+        found["limit_waiting_keys", name, wait["limit"]] = wait["keys"]
+        found["limit_oldest_age_seconds", name, wait["limit"]] = wait["oldest_age_s"]
     for reason, count in {"handler_error": 0, **more.dead_by_reason}.items():
         found["dead_letters", name, reason] = count
     return found
@@ -182,7 +188,8 @@ def _of_consumer(one: ConsumerStatus, more: _More, hooks: StatusHooks) -> dict[S
 def _work(one: ConsumerStatus, more: _More, waiting: int, shares: int) -> dict[str, int]:
     """A running message is part of the lag or of the due ones until its commit, so it is not added. But a queue's count and
     the lag of an ``at_most_once`` consumer leave it out."""
-    work = max(0 if one["paused"] else waiting + more.due, more.running)
+    work = max(0 if one["paused"] else waiting + max(more.due, one["waiting"]), more.running)
+    shares += bool(one["waiting"] and not more.due_keys)  # without a worker no line is woken
     return {"consumer_work": work, "consumer_useful_workers": min(work, max(shares + more.due_keys, more.busy_workers))}
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.admin import failovers, lag, running, troubles, warnings
+from bothends.admin import failovers, lag, limits, running, troubles, warnings
 from bothends.admin.console import Console, Database, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import HealthFinding, unreachable
@@ -189,6 +189,7 @@ def _consumers_of(console: Console, service: Service, database: Database, hooks:
         consumers.append(consumer := _with_declaration(row, declared, database))
         hooks.add_numbers(consumer, database, declared, has_positions=console.has_positions(service))
     running.add_to_status(console, database, dict(own), consumers)
+    limits.add_to_status(console, database, consumers)
     return consumers
 
 
@@ -213,6 +214,7 @@ def _with_declaration(row: ConsumerNumbers, declared: Consumer | None, database:
         "has_effects": declared is not None and any(handler.effects for handler in declared.handlers.values()),
         "running": 0,
         "long_runs": [],
+        "limits": [],
         "runbook": None,
         "never_received_types": [],
     }

@@ -140,7 +140,9 @@ class ExclusiveRun(TypedDict):
 
 
 class ConsumerNumbers(DeadLetterCounts):
-    """What a consumer's database tells. Only the broker knows `lag`, `drain_s`, `positions_lost` and `stalled_s`."""
+    """What a consumer's database tells. Only the broker knows `lag`, `drain_s`, `positions_lost` and `stalled_s`.
+
+    `waiting` counts the messages that wait at no attempt, as for a limit. `parked` and the counts of keys leave them out."""
 
     consumer: str
     group: str
@@ -152,6 +154,7 @@ class ConsumerNumbers(DeadLetterCounts):
     schema_keys: int
     oldest_parked_age_s: float | None
     parked: int
+    waiting: int
     parked_full: bool
     worker_alive: bool
     worker_seen_age_s: float | None
@@ -232,6 +235,41 @@ class VerifiedSource(Comparison):
     overdue: bool
 
 
+class WaitingValue(TypedDict):
+    """A value of a limit's `by`. One that is redacted, long or not ASCII is shown as `#` and a hash."""
+
+    value: str
+    keys: int
+    oldest_age_s: float
+
+
+class LimitWait(TypedDict):
+    """The keys that wait at one consumer for one limit. `stuck_s` is null unless a run is long overdue."""
+
+    limit: str
+    consumer: str
+    keys: int
+    oldest_age_s: float
+    stuck_s: float | None
+    longest: list[WaitingValue]
+    capped: list[str]
+
+
+class LimitStatus(TypedDict):
+    """A limit in the database of `service`. `rate` and `running` are in force."""
+
+    limit: str
+    service: str
+    rate: str | None
+    running: int | None
+    by: str | None
+    overridden: bool
+    declared_rate: str | None
+    declared_running: int | None
+    consumers: list[str]
+    waits: list[LimitWait]
+
+
 class OptionalFields(TypedDict, total=False):
     job: JobStatus
     lag_shares: int
@@ -247,6 +285,7 @@ class ConsumerStatus(ConsumerNumbers, OptionalFields):
     has_effects: bool
     running: int
     long_runs: list[Run]
+    limits: list[LimitWait]
     runbook: str | None
     never_received_types: list[str]
 

@@ -48,6 +48,7 @@ _GROUPS = {
     "dead": "Dead letters: messages that were given up.",
     "keys": "Keys that wait: retrying, or held behind a dead letter.",
     "scheduled": "Timers and delayed events: list, cancel, run now.",
+    "limits": "Limits on how often and how many at once handlers run.",
     "missing": "Events that were published and never arrived.",
     "outbox": "Published events that the outbox keeps.",
     "consumers": "The consumers: which have run, pause, resume, reset, forget.",

@@ -13,6 +13,7 @@ from bothends.admin.requests import command_findings
 from bothends.admin.status import read
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.app import load
+from bothends.cli.limits import describe_wait
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.cli.running import print_long_runs
@@ -90,7 +91,7 @@ def _say_consumers(numbers: AppStatus) -> None:
                 c["consumer"],
                 c["lag"],
                 c["processed_per_s"],
-                "not known" if c["lag"] is None else _drained(c["drain_s"], c["parked"] or c["held_keys"]),
+                "not known" if c["lag"] is None else _drained(c["drain_s"], c["parked"] or c["waiting"] or c["held_keys"]),
                 c["parked_keys"],
                 c["parked"],
                 c["held_keys"],
@@ -123,6 +124,10 @@ def _say_details(consumer: ConsumerStatus, app: str | None) -> None:
         )
     for trouble in consumer["troubles"]:
         say(f"{consumer['consumer']}: {trouble['what']}")
+    if consumer["waiting"]:
+        say(f"{consumer['consumer']}: {amount(consumer['waiting'], 'message waits', 'messages wait')} at no attempt")
+    for wait in consumer["limits"]:
+        say(describe_wait(wait))
     if consumer["parked_full"]:
         say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
     for run in consumer["exclusive"]:

@@ -159,7 +159,8 @@ class Settings:
         int,
         100_000,
         "How many messages of a consumer may be parked (stored while their key waits for a retry). At this "
-        "limit the consumer pauses its partitions; it goes on by itself when a tenth of the limit is free.",
+        "limit the consumer pauses its partitions; it goes on by itself when a tenth of the limit is free. Messages that wait "
+        "for a [limit](../how-to/rate-limits.md) do not count; ten times as many of them may wait.",
         low=1,
         high=100_000_000,
     )

@@ -17,6 +17,7 @@ from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service
 from bothends.django.task_calls import SentCall, TaskCall, arg_names, extras_of, plain
 from bothends.django.task_interface import BaseTaskBackend, Task, TaskResult, signals
+from bothends.django.task_limits import read_argument
 from bothends.django.task_options import BackendOptions, TaskOptions
 from bothends.django.task_runs import TaskRun
 from bothends.errors import ConfigError, InvalidEvent
@@ -155,7 +156,8 @@ class Backend(BaseTaskBackend):
 
         @cache
         def handler(options: TaskOptions, is_async: bool) -> Handler:
-            return replace(common, effects=is_async or not options.atomic, retry=options.retry, timeout_s=options.timeout_s)
+            limited = replace(common, limits=options.limit, read_value=read_argument)
+            return replace(limited, effects=is_async or not options.atomic, retry=options.retry, timeout_s=options.timeout_s)
 
         def refine(call: TaskCall, message: Message) -> Handler:
             return handler(self._options.of(call.task), extras_of(message).is_async)

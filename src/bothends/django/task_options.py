@@ -8,8 +8,10 @@ from dataclasses import dataclass, fields
 from datetime import timedelta
 from typing import Any
 
+from bothends.core.limits import Limit, limits_of
 from bothends.core.retry import Retry
 from bothends.django.task_interface import Task
+from bothends.django.task_limits import find_unknown_parameters
 from bothends.errors import ConfigError
 from bothends.service.handlers import TASK_TIMEOUT_S
 
@@ -23,6 +25,7 @@ _OF_TASKS: dict[str, tuple[type, ...]] = {
     "retry": (Retry,),
     "ignore": (tuple, list),
     "unique": (bool,),
+    "limit": (tuple, list, Limit),
 }
 _OF_BACKENDS: dict[str, tuple[type, ...]] = _OF_TASKS | {
     "results": (bool,),
@@ -46,6 +49,7 @@ class TaskOptions:
     ignore: tuple[type[Exception] | str, ...] = ()
     """Errors that are no failure. Settings cannot import a model, so a class may be given by its path."""
     unique: bool = False
+    limit: tuple[Limit, ...] = ()
 
     def ignored(self) -> tuple[type[Exception], ...]:
         """Imports the classes of ``ignore``. Raises ConfigError."""
@@ -102,6 +106,8 @@ class BackendOptions:
                 yield f"{self.where}: 'tasks' names {name!r}, which is no task; for all tasks of a module write '{name}.*'"
             elif found.module_path not in self._named:  # with both names it is being renamed
                 yield f"{self.where}: 'tasks' names {name!r}, whose calls go by the name {found.module_path!r}; write that"
+            else:
+                yield from (f"{self.where}: {mistake}" for mistake in find_unknown_parameters(found, self.of(name).limit))
         for given in dict.fromkeys(one for options in self.every() for one in options.ignore):
             try:
                 _error_class(given)
@@ -111,7 +117,7 @@ class BackendOptions:
 
 def _merged(*layers: Mapping[str, Any]) -> TaskOptions:
     given = {one.name: layer[one.name] for layer in layers for one in fields(TaskOptions) if one.name in layer}
-    return TaskOptions(**given | {"ignore": tuple(given.get("ignore", ()))})
+    return TaskOptions(**given | {"ignore": tuple(given.get("ignore", ())), "limit": limits_of("TASKS", given.get("limit"))})
 
 
 def _check(where: str, given: object, known: Mapping[str, tuple[type, ...]]) -> None:

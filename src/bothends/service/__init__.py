@@ -18,6 +18,7 @@ from bothends.asking.request import Request
 from bothends.codecs.confluent import format_of
 from bothends.config.resolving import broker_url
 from bothends.config.settings import Source
+from bothends.core.limits import Limit, limits_of
 from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
 from bothends.core.retry import Retry
@@ -29,6 +30,7 @@ from bothends.inbox import Inbox
 from bothends.jobs import JobRun
 from bothends.outbox import Outbox
 from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, gives_coroutines, name_of
+from bothends.service.limits import check_limits_agree, check_limits_of_handler
 from bothends.service.on_dead import build_on_dead_decorator
 from bothends.service.rules import check_command, check_keep, check_queues, check_ranges, check_sequence, whole
 from bothends.telemetry import logs
@@ -106,6 +108,8 @@ class Consumer:
     """Whether it reads them without being asked to, since its workers make their topics."""
     ordered: bool = True
     late: Literal["dead", "run"] = "dead"
+    limits: tuple[Limit, ...] = ()
+    """The limits of all its handlers."""
     on_dead_handlers: dict[str, Handler] = field(default_factory=dict)
     """The functions of ``on_dead``, by event type."""
 
@@ -163,9 +167,12 @@ class Consumer:
         effects: bool = False,
         batch: Literal[False] = False,
         pipeline: bool = False,
+        limit: Limit | Sequence[Limit] | None = None,
     ) -> HandlerDecorator[E]: ...
     @overload
-    def handle(self, event: type[E], *, batch: Literal[True]) -> BatchHandlerDecorator[E]: ...
+    def handle(
+        self, event: type[E], *, batch: Literal[True], limit: Limit | Sequence[Limit] | None = None
+    ) -> BatchHandlerDecorator[E]: ...
     def handle(
         self,
         event: type[E],
@@ -173,6 +180,7 @@ class Consumer:
         effects: bool = False,
         batch: bool = False,
         pipeline: bool = False,
+        limit: Limit | Sequence[Limit] | None = None,
     ) -> HandlerDecorator[E]:
         """Registers a handler for one event type: a function ``(event)`` or ``(event, ctx)``, or a coroutine function.
 
@@ -186,10 +194,11 @@ class Consumer:
             pipeline: On PostgreSQL, ``ctx.connection.execute`` does not wait for an INSERT, UPDATE, DELETE or MERGE: the writes
                 of a batch are sent together. If one fails, or the handler reads its result, the batch runs again without a
                 pipeline, and no attempt is counted for that. Has no effect on SQLite.
+            limit: One ``Limit`` or several for this handler, besides those of its consumer.
 
         Raises:
             ConfigError: For a second handler of the same type, for sync and async handlers in one consumer, for more than one
-                of ``effects``, ``batch`` and ``pipeline``, and for a class without ``@event``.
+                of ``effects``, ``batch`` and ``pipeline``, for a class without ``@event``, and for a wrong limit.
         """
         given: object = event
         if not isinstance(given, type):
@@ -205,7 +214,8 @@ class Consumer:
                 f"{self.name}: a handler with {'effects' if effects else 'batch'}=True gains nothing from pipeline=True, which "
                 f"sends the writes of many calls together; remove pipeline=True"
             )
-        return (BatchHandlerDecorator if batch else HandlerDecorator)(self, event, effects, batch, pipeline)
+        limits = limits_of(f"consumer {self.name}", limit)
+        return (BatchHandlerDecorator if batch else HandlerDecorator)(self, event, effects, batch, pipeline, limits)
 
     def on_dead(self, event: type[object]) -> Callable[[F], F]:
         """Registers a function ``(event, ctx, failure)`` that runs when the handler of this type has failed for good.
@@ -246,6 +256,7 @@ class Consumer:
             raise ConfigError(f"consumer {self.name}: its handlers are all sync or all async; make a second consumer")
         if handler.effects and self.at_most_once:
             raise ConfigError(f"consumer {self.name}: at_most_once and effects=True exclude each other")
+        check_limits_of_handler(self, handler)
         if handler.event.command:
             check_command(self, handler, self.service.name)
             self.commands.append(handler.event.type)
@@ -388,6 +399,7 @@ class Service:
         gap_patience: timedelta = timedelta(minutes=15),
         reply_to: str | Sequence[str] = "*",
         late: Literal["dead", "run"] = "dead",
+        limit: Limit | Sequence[Limit] | None = None,
     ) -> Consumer:
         """Declares one subscription.
 
@@ -417,6 +429,7 @@ class Service:
             gap_patience: How long it waits before it is dead, at most 7 days.
             reply_to: The addresses that get its replies, such as ``orders.replies`` or ``queue:amq.*``. By default any.
             late: A lost event that is sent again after later events of its key came is ``dead``, or may ``run``.
+            limit: One ``Limit`` or several for all its handlers. A message that is over one waits, at no attempt.
 
         Raises:
             ConfigError: For a name that is taken or wrong, a ``start`` without a time zone, limits out of range, and what a
@@ -448,6 +461,7 @@ class Service:
             reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to),
             ordered=ordered,
             late=late,
+            limits=limits_of(f"consumer {name}", limit),
         )
         check_ranges(consumer)
         check_queues(consumer, self.consumers.values())
@@ -597,8 +611,9 @@ class Service:
 
 
 def check_receivers(services: Sequence[Service]) -> None:
-    """Raises ConfigError if two consumers of these services handle the same command."""
+    """Raises ConfigError if two consumers of these services handle the same command, or disagree about a limit."""
     consumers = [consumer for service in services for consumer in service.consumers.values()]
+    check_limits_agree(consumers)
     for first in consumers:
         for command in first.commands:
             if others := [one.name for one in consumers if one is not first and command in one.commands]:

@@ -104,7 +104,10 @@ OF_DATABASES = {
         "gauge", "consumer", "For autoscalers: how many workers can share that work (partitions with lag, and due keys)."
     ),
     "parked_messages": Metric("gauge", "consumer", "Messages that wait for a retry, or behind another one of their key."),
-    "parked_keys": Metric("gauge", "consumer", "Keys that wait, for any reason."),
+    "parked_keys": Metric("gauge", "consumer", "Keys of those messages, and keys that are held."),
+    "waiting_messages": Metric("gauge", "consumer", "Messages that wait at no attempt, as for a limit. They are not `parked`."),
+    "limit_waiting_keys": Metric("gauge", "consumer limit", "Keys that wait for a limit. Left out while none does."),
+    "limit_oldest_age_seconds": Metric("gauge", "consumer limit", "How long the first message has waited for that limit."),
     "parked_oldest_age_seconds": Metric("gauge", "consumer", "The longest time that a parked key has waited."),
     "parked_full": Metric("gauge", "consumer", "1 if the consumer takes in nothing new, because too much is parked."),
     "held_keys": Metric("gauge", "consumer", "Keys that are held behind a dead letter."),

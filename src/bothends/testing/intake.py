@@ -19,6 +19,8 @@ from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read
 from bothends.handling.transactions.job_runs import plan
 from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.limit_gate import limit_gates
+from bothends.handling.transactions.line_waker import LineWaker, Woken
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores.inbox_types import Lease
@@ -32,6 +34,8 @@ TAKE_MAX = 500
 LEASES_MAX = 100
 LEASE_S = 60.0
 """Lease of keys and outside calls. Long, since a test may stand in a debugger and no other worker needs to take over."""
+_MARGIN_S = 0.001
+"""The step of SQLite's clock."""
 
 
 class _InterruptibleRunner(Runner):
@@ -59,7 +63,14 @@ class Intake:
     """
 
     def __init__(
-        self, consumer: Consumer, database: StageDatabase, broker: Broker, clock: VirtualClock, resources: Any = None
+        self,
+        consumer: Consumer,
+        database: StageDatabase,
+        broker: Broker,
+        clock: VirtualClock,
+        resources: Any = None,
+        *,
+        obeys_limits: bool = True,
     ) -> None:
         check_factory(consumer)
         consumer.check_versions()
@@ -87,7 +98,11 @@ class Intake:
             lease_s=LEASE_S,
             now=clock.now,
             random=lambda: 0.0,
+            gates=limit_gates(consumer) if obeys_limits else (),
         )
+        self._waker = LineWaker(self.plan)
+        self.has_lines = False
+        """Whether keys waited in a line when retries were last looked for."""
         check_middleware(self.plan)
         kind = AsyncRunner if consumer.is_async else _InterruptibleRunner
         self.runner: Runner | AsyncRunner = kind(self.plan, resources=resources)
@@ -128,6 +143,7 @@ class Intake:
     def due(self) -> list[KeyRetry]:
         """Returns one retry for each key that is due."""
         self._plan_job()
+        self._wake_lines()
         leases: list[Lease] = self.database.run(
             self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
         )
@@ -135,7 +151,16 @@ class Intake:
 
     def next_retry_s(self) -> float | None:
         """Returns the seconds until the next retry of this consumer is due, or None if none waits."""
-        return self.database.next_retry_s([self.number])
+        waits_s = (self.database.next_retry_s([self.number]), self._wake_lines())
+        return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
+
+    def _wake_lines(self) -> float | None:
+        """Returns the seconds until the next key of a line is due, or None if none waits for a time."""
+        if not self.plan.gates:
+            return None
+        woken: Woken = self.database.run(self._waker.wake_all_lines())
+        self.has_lines = woken.again_s is not None
+        return None if woken.again_s is None else 0.0 if woken.keys else woken.again_s + _MARGIN_S
 
     def close(self) -> None:
         """Leaves the group, and closes a synchronous runner. An ``AsyncRunner`` must be closed on its event loop."""

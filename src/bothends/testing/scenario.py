@@ -56,6 +56,12 @@ class _Queue:
     waiting: deque[_Waiting] = dataclasses.field(default_factory=deque)
 
 
+class _UnlimitedStage(Stage):
+    """A scenario's script alone says which message runs when."""
+
+    obeys_limits = False
+
+
 class Scenario:
     """Plays ``service`` in rounds. In each round every consumer, in the order of declaration, takes the first unfinished
     message of its queue. A failed message stays first and is tried in the next round, without backoff.
@@ -83,7 +89,7 @@ class Scenario:
         self._service = service
         self._failures: Counter[str] = Counter()
         played = _with_failures(service, self._failures)
-        self._stage = stage = Stage(
+        self._stage = stage = _UnlimitedStage(
             [played],
             {service.name: database if database is not None else memory_url()},
             {service.name: resources} if resources is not None else {},

@@ -16,6 +16,8 @@ __all__ = ["ROUNDS_MAX", "settling"]
 
 ROUNDS_MAX = 200
 """Largest number of rounds in one ``settle``. Each event that is caused by another, and each retry, takes one round."""
+_LIMITED_ROUNDS_MAX = 50_000
+"""So many more rounds are allowed while messages wait for a limit, which may let only one pass in each."""
 
 Work: TypeAlias = "tuple[Intake, Commands[None]]"
 Working: TypeAlias = Generator[Work, None, list[str]]
@@ -35,7 +37,9 @@ def settling(stage: Stage, *, deliver_twice: bool) -> Generator[Work, None, None
 
 def _until_still(stage: Stage, delivered: Delivered) -> Generator[Work, None, None]:
     moved: list[str] = []
-    for _ in range(ROUNDS_MAX):
+    rounds = {False: 0, True: 0}
+    while rounds[False] < ROUNDS_MAX and rounds[True] < _LIMITED_ROUNDS_MAX:
+        rounds[any(intake.has_lines for intake in stage.intakes)] += 1
         moved = ["an outbox"] if stage.publish() else []
         for intake in stage.intakes:
             moved += yield from _deliver(intake, delivered)
@@ -47,7 +51,7 @@ def _until_still(stage: Stage, delivered: Delivered) -> Generator[Work, None, No
             return
         stage.forward(wait_s)
     names = ", ".join(dict.fromkeys(moved)) or ", ".join(_waiting(stage))
-    raise AssertionError(f"this flow does not settle in {ROUNDS_MAX} rounds; at the end there still moved: {names}")
+    raise AssertionError(f"this flow does not settle in {sum(rounds.values())} rounds; at the end there still moved: {names}")
 
 
 def _deliver(intake: Intake, delivered: Delivered) -> Working:

@@ -51,6 +51,8 @@ class Stage:
     ``servers``, and without ``guard`` do anything.
     """
 
+    obeys_limits = True
+
     def __init__(
         self,
         services: Sequence[Service],
@@ -199,7 +201,16 @@ class Stage:
                 if consumer.handlers:
                     self._create_topics(consumer.topics)
                     resource = self._resources.get(service.name, resources.get(service.name))
-                    self.intakes.append(Intake(consumer, self.database_of(service), self.broker, self.clock, resource))
+                    self.intakes.append(
+                        Intake(
+                            consumer,
+                            self.database_of(service),
+                            self.broker,
+                            self.clock,
+                            resource,
+                            obeys_limits=self.obeys_limits,
+                        )
+                    )
 
     def _close(self) -> None:
         self._kept.close()

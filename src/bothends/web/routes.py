@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 import msgspec
 
 from bothends import __version__
-from bothends.web import acts, answers, inputs, scheduled, views
+from bothends.web import acts, answers, inputs, limits, scheduled, views
 from bothends.web.backend import Visit
 
 __all__ = ["ROUTES", "Route", "openapi"]
@@ -86,6 +86,9 @@ ROUTES = [
     *_view("/consumer", views.consumer, "consumer", answers.ConsumerDetails),
     *_act("/consumer/pause", acts.pause),
     *_act("/consumer/resume", acts.resume),
+    *_view("/limits", limits.limits, "limits", limits.Limits),
+    *_act("/limits/set", limits.set_limit),
+    *_act("/limits/reset", limits.reset_limit),
     *_view("/outbox", views.outbox, "outbox", answers.Outboxes),
     *_act("/outbox/{service}/{id}", acts.repair_outbox),
     *_view("/missing", views.missing, "missing", answers.Missing),

@@ -239,10 +239,13 @@ def running(visit: Visit, asked: inputs.Listing) -> answers.Running:
 def keys(visit: Visit, asked: inputs.Listing) -> Data:
     """The keys that wait at consumers, the longest waiting first."""
     found: list[Data] = []
-    waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"]]
+    waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"] or row["waiting"]]
     for database, name in map(visit.consumer, [asked.consumer] if asked.consumer else waiting):
         found += database.ask_list(admin_keys.keys(database.store.admin, name, limit=asked.limit))
-    return {"keys": sorted(found, key=lambda row: -row["age_s"])[: asked.limit], "away": visit.away()}
+    return {
+        "keys": sorted(found, key=lambda row: (row["state"] == "waiting", -row["age_s"]))[: asked.limit],
+        "away": visit.away(),
+    }
 
 
 def key(visit: Visit, asked: inputs.OneKey) -> Data:

@@ -33,6 +33,7 @@ from bothends.handling.running.middleware import check_middleware
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import read_envelope
+from bothends.handling.transactions.limit_gate import limit_gates
 from bothends.handling.transactions.writer_schemas import without_schema
 from bothends.message import Record
 from bothends.registry import Registry
@@ -304,6 +305,7 @@ class Worker:
             on_queues=not self.broker.features.positions,
             recovered=registration.recovered,
             former_types=registration.former_types,
+            gates=limit_gates(self.consumer, self.in_flight_lock.is_stopping),
         )
         check_middleware(config)
         self._registration = registration

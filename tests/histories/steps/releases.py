@@ -44,6 +44,26 @@ def remove_handler(world):
 
 
 @step
+def switch_limit(world):
+    """Adds a limit, under which the events of one key wait for each other, or removes it."""
+    consumer = world.release.consumer("orders")
+    deploy(world, world.release.with_consumer(replace(consumer, is_limited=not consumer.is_limited)))
+
+
+@step
+def lift_limit(world):
+    """Events wait for a limit that is far too low, until an operator resets it."""
+    consumer = world.release.consumer("orders")
+    deploy(world, world.release.with_consumer(replace(consumer, is_limited=True)))
+    require(world.release.consumer("orders").is_limited)
+    world.change("limits", "set", "each-key", "--rate", "1/d")
+    for _ in range(2):
+        world.traffic()
+    world.settle()
+    world.change("limits", "reset", "each-key")
+
+
+@step
 def add_topic(world):
     require(not world.release.consumer_of("freeze"))
     _deploy_reader(world, "freeze", world.release.consumer("orders"))

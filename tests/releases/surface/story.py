@@ -43,6 +43,14 @@ _MISSING = """
     select id, 'shop.events', 'shop', 'o', 'e', 1, 1, 1, 2, 2, 2 from bothends.consumers where name = 'shop.stock';
     insert into bothends.manifests (consumer, origin, number, since, count, missing, pages)
     select consumer, id, 1, 1, 1, true, '[[1, {"order.placed": ["lost"]}]]' from bothends.sources"""
+_LINE = """
+    insert into bothends.parked (consumer, topic, keyed, key, source, id, type, hash, record_log, record_partition,
+        record_offset, timestamp_ms, headers, reason)
+    select id, 'shop.events', true, 'lined', 'shop', 'lined', 't', '', '', 0, 0, 0, '\\x90', 'waiting'
+    from bothends.consumers where name = 'shop.stock';
+    insert into bothends.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn)
+    select consumer, topic, keyed, key, 'waiting', now() + '1 day', 'limit:tenant:0:acme', position
+    from bothends.parked where key = 'lined'"""
 _RUNS = """
     insert into bothends.sessions (name, beat, lease_s, worker, renewed) values ('story', 1, 3600, 'w', now());
     insert into bothends.runs (consumer, worker, backend_pid, by_sessions, messages, call, opened)
@@ -72,6 +80,8 @@ def told() -> Surface:
     if found.has("missing list"):
         _losing(found)
     _repairing(found, letters)
+    if found.has("limits list"):
+        _limiting(found)
     if found.has("scheduled list"):
         _steering(found)
     if found.has("web"):
@@ -316,6 +326,26 @@ def _steering(found: Documents) -> None:
     found.command("scheduled run soon")
     found.command("scheduled cancel --timer remind")
     found.command("trace reminder")
+
+
+def _limiting(found: Documents) -> None:
+    """Declares a limit for a while, and lets a key wait for it."""
+    from bothends import Limit
+
+    consumer = shop.shop.consumers["stock"]
+    consumer.limits = (Limit("tenant", rate="10/s", running=3, by=str),)
+    with psycopg.connect(os.environ["SHOP_DATABASE"], autocommit=True) as connection:
+        connection.execute(_LINE)
+        for line in ("limits set tenant --rate 5/s", "limits list"):
+            found.command(line)
+        found.command("status", "with a line")
+        with _dashboard(found) as ask:
+            ask("/api/limits")
+        found.command("limits reset tenant")
+        connection.execute(
+            "delete from bothends.blocked_keys where key = 'lined'; delete from bothends.parked where key = 'lined'"
+        )
+    consumer.limits = ()
 
 
 def _running(found: Documents) -> None:

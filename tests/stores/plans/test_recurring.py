@@ -17,14 +17,18 @@ BLOCKS_MAX, ROWS_MAX, STEPS_MAX = 1_000, ROWS // 5, 2 * ROWS
 
 SMALL = {
     *("consumers", "consumer_hours", "group_members", "group_positions", "kept_topics", "sources", "runs", "sessions"),
-    *("relays", "relay_lanes", "relay_log", "dead_counts", "dead_holds", "outages", "parked_seq"),
+    *("relays", "relay_lanes", "relay_log", "dead_counts", "dead_holds", "outages", "parked_seq", "limit_counters"),
 }
 """Tables that grow with the number of processes, topics or causes, and not with the events."""
 
 READ_WHOLE = {
     r"sum\(size\)": "measures a consumer's parked messages, up to parked_max",
-    r"select state, since from|select 1 from \S+parked where consumer = \S+ limit|due join \S+parked": "count them likewise",
-    r"state = '(schema|gap)'|order by k.since": "no index has the state or age of a key, and parked_max limits the keys",
+    r"select state, since from|select 1 from \S+parked where consumer = \S+ (and reason \S+ \S+ )?limit|due join \S+parked": (
+        "count them likewise"
+    ),
+    r"state = '(schema|gap)'|order by k.state = 'waiting', k.since": (
+        "no index has the state or age of a key, and parked_max limits the keys"
+    ),
     r"min\(since\)|^select number, null": "sum up a consumer's open manifests, and name the missing ones",
     r"owner_request, \S+held_at|strftime\(\S+ held_at": "no index has the state of held events, which the dashboard lists",
     r"^delete from \S+(resent_keys|redrive_jobs)": "no index has the age of these rows, which only operators' acts make",

@@ -119,7 +119,8 @@ def topics_ever_read(texts: SqlTexts, group: str) -> Steps[list[str]]:
 def blocked_keys(texts: SqlTexts, consumer: int, count_max: int) -> Steps[list[BlockedKeys]]:
     found = yield texts.sql(
         """select state, count(*), max({age:since}) from
-               (select state, since from {s}.blocked_keys where consumer = :consumer limit :cap) counted group by state
+               (select state, since from {s}.blocked_keys where consumer = :consumer and state <> 'waiting' limit :cap) counted
+               group by state
             """,
         consumer=consumer,
         cap=count_max,
@@ -128,7 +129,8 @@ def blocked_keys(texts: SqlTexts, consumer: int, count_max: int) -> Steps[list[B
 
 
 def parked(admin: AdminSteps, consumer: int, count_max: int) -> Steps[int]:
-    return counted(admin, "{s}.parked where consumer = :consumer", cap=count_max, consumer=consumer)
+    """Leaves out the messages that wait in lines, as ``blocked_keys`` does their keys."""
+    return counted(admin, "{s}.parked where consumer = :consumer and reason <> 'waiting'", cap=count_max, consumer=consumer)
 
 
 def first_parked(texts: SqlTexts, consumer: int) -> Steps[tuple[str, str] | None]:

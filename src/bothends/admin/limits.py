@@ -1,0 +1,163 @@
+"""Shows limits with what waits for them, and lets operators replace their numbers."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from bothends.admin.console import Console, Database
+from bothends.admin.status_types import ConsumerStatus, LimitStatus, LimitWait, WaitingValue
+from bothends.core.capped_counts import at_least, capped_names
+from bothends.core.display import rounded
+from bothends.core.limits import LINE_PREFIX, STUCK_S, Bounds, Limit, Rate, Use
+from bothends.errors import ConfigError
+from bothends.repairs.audit import Actor, audit
+from bothends.repairs.errors import NotThere
+from bothends.service import Consumer
+from bothends.service.limits import declared_limits
+from bothends.stores.common.limits import read_overrides, read_slots, remove_override, store_override
+from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.line_rows import LISTED_MAX, ListedLine, list_lines
+from bothends.stores.operations.queries import COUNT_MAX
+from bothends.stores.steps import Steps
+
+__all__ = ["add_to_status", "change_everywhere", "find_databases", "list_limits"]
+
+_LONGEST_MAX = 5
+
+
+def add_to_status(console: Console, database: Database, consumers: Sequence[ConsumerStatus]) -> None:
+    """Fills in ``limits`` of those consumers at which messages wait."""
+    if waiting := {one["consumer"]: one for one in consumers if one["waiting"]}:
+        for row, _, declared in console.owned(database):
+            if (status := waiting.get(database.renamed.get(row.name, row.name))) is not None:
+                status["limits"] = database.ask(_read_waits(database.store.admin, row.id, status["consumer"], declared))
+
+
+def _read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | None) -> Steps[list[LimitWait]]:
+    lines = yield from list_lines(admin, number)
+    by_limit: dict[str, dict[Use, ListedLine]] = defaultdict(dict)
+    for line in lines:
+        if line.name.startswith(LINE_PREFIX):
+            use = Use.of_line(line.name)
+            by_limit[use.limit][use] = line
+    waits = []
+    for limit, own in sorted(by_limit.items()):
+        keys = [line.keys for line in own.values()]
+        longest = sorted(own.items(), key=lambda pair: (-pair[1].keys, -pair[1].age_s))[:_LONGEST_MAX]
+        wait: LimitWait = {
+            "limit": limit,
+            "consumer": name,
+            "keys": at_least(sum(keys), len(lines) >= LISTED_MAX or max(keys) >= COUNT_MAX),
+            "oldest_age_s": rounded(max(line.age_s for line in own.values())),
+            "stuck_s": None if declared is None else (yield from _measure_standstill(admin, declared, limit, own)),
+            "longest": [_describe_value(use, line) for use, line in longest if use.digest],
+            "capped": [],
+        }
+        wait["capped"] = capped_names(wait)
+        waits.append(wait)
+    return waits
+
+
+def _describe_value(use: Use, line: ListedLine) -> WaitingValue:
+    return {"value": use.label or f"#{use.digest[:8]}", "keys": line.keys, "oldest_age_s": rounded(line.age_s)}
+
+
+def _measure_standstill(
+    admin: AdminSteps, declared: Consumer, name: str, lines: Mapping[Use, ListedLine]
+) -> Steps[float | None]:
+    """Returns the seconds for which a line's next run is overdue, if that is longer than a handler may take."""
+    patience_s = STUCK_S + max(one.timeout_s for one in declared.service.consumers.values() if _shares(one, declared, name))
+    old = {use.counter: line.age_s for use, line in lines.items() if line.age_s > patience_s}
+    if not old or (limit := declared_limits(declared).get(name)) is None:
+        return None
+    rate = Bounds(limit.rate, limit.running).replaced_by((yield from read_overrides(admin)).get(name)).rate
+    spacing_s = 0.0 if rate is None else Rate.parse(rate).spacing_s
+    latest, now_s = yield from read_slots(admin, old)
+    overdue_s = max(min(age_s, now_s - latest[counter] - spacing_s) for counter, age_s in old.items())
+    return rounded(overdue_s) if overdue_s > patience_s else None
+
+
+def _shares(other: Consumer, consumer: Consumer, limit: str) -> bool:
+    return other is consumer or limit in declared_limits(other)
+
+
+def _find_declarations(console: Console, database: Database) -> dict[str, tuple[Limit, list[str]]]:
+    """Returns the application's limits in this database, each with the names of its consumers."""
+    found: dict[str, tuple[Limit, list[str]]] = {}
+    for consumer in console.started(database):
+        for name, limit in declared_limits(consumer).items():
+            found.setdefault(name, (limit, []))[1].append(console.app.full_name(consumer))
+    return found
+
+
+def list_limits(console: Console, database: Database) -> list[LimitStatus]:
+    """Returns the limits that the application declares for this database, and those that only an operator's numbers name."""
+    admin = database.store.admin
+    declarations = _find_declarations(console, database)
+    overrides = database.ask(read_overrides(admin))
+    waits = [
+        wait
+        for row, owner, declared in console.owned(database)
+        if owner is not None
+        for wait in database.ask(_read_waits(admin, row.id, row.name, declared))
+    ]
+    found: list[LimitStatus] = []
+    for name in sorted(declarations.keys() | overrides.keys()):
+        limit, consumers = declarations.get(name, (None, []))
+        declared = Bounds() if limit is None else Bounds(limit.rate, limit.running)
+        bounds = declared.replaced_by(overrides.get(name))
+        by = None if limit is None else limit.by
+        found.append(
+            {
+                "limit": name,
+                "service": database.name,
+                "rate": bounds.rate,
+                "running": bounds.running,
+                "by": by if by is None or isinstance(by, str) else "a function",
+                "overridden": name in overrides,
+                "declared_rate": declared.rate,
+                "declared_running": declared.running,
+                "consumers": consumers,
+                "waits": [wait for wait in waits if wait["limit"] == name],
+            }
+        )
+    return found
+
+
+def find_databases(console: Console, service: str | None, name: str, bounds: Bounds | None) -> list[Database]:
+    """Returns the databases in which the limit is to be changed. Raises ConfigError for wrong ``bounds``, and NotThere
+    for an unknown limit."""
+    if bounds is not None:
+        try:
+            bounds.check()
+        except ConfigError as error:
+            raise ConfigError(f"limit {name:.100}: {error}") from None
+    known = {database: set(_find_declarations(console, database)) for database in console.databases(service)}
+    if bounds is None:  # what was set for a limit that has left the code can be removed too
+        for database, names in known.items():
+            names.update(database.ask(read_overrides(database.store.admin)))
+    if not (found := [database for database, names in known.items() if name in names]):
+        there = ", ".join(sorted({one for names in known.values() for one in names})) or "none"
+        raise NotThere(f"{console.app.name} declares no limit {name!r:.120}; write one of: {there}")
+    return found
+
+
+def change_everywhere(databases: Sequence[Database], name: str, bounds: Bounds | None, actor: Actor) -> bool:
+    """Sets those numbers that ``bounds`` has, or with None returns to the declared ones. Returns whether that has changed
+    anything."""
+    changed = [one.transact(partial(_change_limit, one.store.admin, name, bounds, actor)) for one in databases]
+    return any(changed)
+
+
+def _change_limit(admin: AdminSteps, name: str, bounds: Bounds | None, actor: Actor) -> Steps[bool]:
+    yield from admin.lock(f"limit {name}")
+    before = (yield from read_overrides(admin)).get(name)
+    after = None if bounds is None else (before or Bounds()).replaced_by(bounds)
+    if after == before:
+        return False
+    yield from remove_override(admin, name) if after is None else store_override(admin, name, after)
+    detail = {"from": before and before._asdict(), "to": after and after._asdict()}
+    yield from audit(admin, actor, "limits reset" if after is None else "limits set", f"limit {name}", detail)
+    return True

@@ -1,0 +1,94 @@
+"""``limits``: list, set, reset."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from bothends.admin import limits as operations
+from bothends.admin.console import actor, console
+from bothends.admin.status_types import LimitStatus, LimitWait
+from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
+from bothends.cli.output import as_json, ask, duration, say, table
+from bothends.core.display import amount
+from bothends.core.limits import Bounds
+
+__all__ = ["app", "describe_wait"]
+
+app = typer.Typer(no_args_is_help=True)
+
+Name = Annotated[str, typer.Argument(metavar="LIMIT", help="The limit's name.")]
+
+
+@app.command("list")
+def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
+    """List the limits with the numbers that are in force, and who waits for them."""
+    with console(app_) as found:
+        rows = [row for database in found.databases(service) for row in operations.list_limits(found, database)]
+    if json:
+        as_json(rows)
+        return
+    table(("limit", "in force", "by", "declared", "consumers"), [_line(row) for row in rows], empty="no limit is declared")
+    for row in rows:
+        for wait in row["waits"]:
+            say(describe_wait(wait))
+
+
+def _line(row: LimitStatus) -> list[str | None]:
+    in_force = Bounds(row["rate"], row["running"]).describe() + (" (set by an operator)" if row["overridden"] else "")
+    declared = Bounds(row["declared_rate"], row["declared_running"]).describe() or "not in this application"
+    return [row["limit"], in_force, row["by"], declared, ", ".join(row["consumers"])]
+
+
+def describe_wait(wait: LimitWait) -> str:
+    """Says in one line who waits for a limit."""
+    most = ", ".join(f"{one['value']} ({one['keys']})" for one in wait["longest"])
+    return (
+        f"{wait['consumer']}: {amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, the first for "
+        f"{duration(wait['oldest_age_s'])}" + (f"; most of {most}" if most else "")
+    )
+
+
+@app.command("set")
+def set_(
+    limit: Name,
+    rate: Annotated[str | None, typer.Option("--rate", metavar="RATE", help="Such as 100/s, 5/10s or 1000/h.")] = None,
+    running: Annotated[int | None, typer.Option("--running", help="Most runs at once.")] = None,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Replace a limit's numbers, on every worker, within a second or two. They stay through releases, until `limits reset`."""
+    _change(limit, Bounds(rate, running), app_, service, by, reason, yes, json)
+
+
+@app.command("reset")
+def reset_(
+    limit: Name,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Return to the numbers that the code declares."""
+    _change(limit, None, app_, service, by, reason, yes, json)
+
+
+def _change(
+    limit: str, bounds: Bounds | None, app_: str | None, service: str | None, by: str | None, reason: str, yes: bool, json: bool
+) -> None:
+    with console(app_) as found:
+        databases = operations.find_databases(found, service, limit, bounds)
+        wanted = "its declared numbers" if bounds is None else bounds.describe()
+        ask(f"Set the limit {limit} to {wanted}?", yes)
+        changed = operations.change_everywhere(databases, limit, bounds, actor(by, reason))
+    if json:
+        as_json({"limit": limit, "changed": changed})
+    else:
+        say(f"the limit {limit} is set to {wanted}" + ("" if changed else " already"))

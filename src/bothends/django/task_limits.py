@@ -1,0 +1,40 @@
+"""Lets a limit's ``by`` name a parameter of a task."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from bothends.core.limits import By, Limit
+from bothends.django.task_calls import TaskCall, signature_of
+from bothends.django.task_interface import Task
+from bothends.message import Message
+
+__all__ = ["find_unknown_parameters", "read_argument"]
+
+
+class _Names(msgspec.Struct):
+    arg_names: list[str] = []
+
+
+_NAMES = msgspec.json.Decoder(_Names)
+
+
+def read_argument(call: TaskCall, message: Message, by: By) -> object:
+    """Returns the argument for the parameter ``by``, or None if the call has none. A function gets all the call's arguments.
+    Imports nothing, since no timeout applies yet."""
+    if not isinstance(by, str):
+        return by(*call.args, **call.kwargs)
+    names = _NAMES.decode(message.body or b"{}").arg_names if call.args else []
+    return {**dict(zip(names, call.args, strict=False)), **call.kwargs}.get(by)
+
+
+def find_unknown_parameters(task: Task[..., Any], limits: Sequence[Limit]) -> Iterator[str]:
+    parameters = signature_of(task.func).parameters
+    if all(one.kind is not inspect.Parameter.VAR_KEYWORD for one in parameters.values()):
+        for limit in limits:
+            if isinstance(limit.by, str) and limit.by not in parameters:
+                yield f"the limit {limit.name} has by={limit.by!r}, which is no parameter of {task.module_path}; correct it"

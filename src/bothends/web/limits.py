@@ -1,0 +1,55 @@
+"""Shows the limits in the dashboard and its API, and lets operators change them."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from msgspec import Meta
+
+from bothends.admin import limits as operations
+from bothends.admin.status_types import LimitStatus
+from bothends.core.limits import RUNNING_MAX, Bounds
+from bothends.web import inputs
+from bothends.web.acts import Done
+from bothends.web.backend import Visit
+
+__all__ = ["Limits", "limits", "reset_limit", "set_limit"]
+
+
+class Limits(TypedDict):
+    limits: list[LimitStatus]
+    away: list[str]
+
+
+class LimitAct(inputs.Input):
+    name: inputs.Name
+    service: Annotated[inputs.Name, Meta(description="Only in the database of this service.")] | None = None
+    reason: inputs.Reason = ""
+
+
+class NewLimit(LimitAct):
+    rate: Annotated[inputs.Name, Meta(description="Such as 100/s, 5/10s or 1000/h.")] | None = None
+    running: Annotated[int, Meta(ge=1, le=RUNNING_MAX, description="Most runs at once.")] | None = None
+
+
+def limits(visit: Visit, _: inputs.Input) -> Limits:
+    """The limits with the numbers that are in force, and who waits for them."""
+    found = [row for database in visit.databases() for row in operations.list_limits(visit.console, database)]
+    return {"limits": found, "away": visit.away()}
+
+
+def set_limit(visit: Visit, asked: NewLimit) -> Done:
+    """Replaces a limit's `rate`, its `running` or both, on every worker. They stay through releases, until they are reset."""
+    return _change(visit, asked, Bounds(asked.rate, asked.running))
+
+
+def reset_limit(visit: Visit, asked: LimitAct) -> Done:
+    """Returns to the numbers that the code declares."""
+    return _change(visit, asked, None)
+
+
+def _change(visit: Visit, asked: LimitAct, bounds: Bounds | None) -> Done:
+    databases = operations.find_databases(visit.console, asked.service, asked.name, bounds)
+    changed = operations.change_everywhere(databases, asked.name, bounds, visit.actor(asked.reason))
+    wanted = "its declared numbers" if bounds is None else bounds.describe()
+    return Done(f"The limit {asked.name} is set to {wanted}.", "/limits", changed)

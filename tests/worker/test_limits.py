@@ -1,0 +1,229 @@
+"""Limits in the engine: who runs, who waits, and what takes a slot."""
+
+from __future__ import annotations
+
+import json
+import time
+import uuid
+from dataclasses import dataclass, replace
+
+import pytest
+
+from bothends import ConfigError, Limit, Retry, Service, event
+from bothends.admin import status
+from bothends.brokers.memory import MemoryBroker
+from bothends.core.capacity import Room
+from bothends.core.limits import Bounds
+from bothends.handling.transactions.limit_gate import limit_gates
+from bothends.handling.transactions.line_waker import LineWaker
+from bothends.service import check_receivers
+from bothends.stores.common.limits import store_override
+from bothends.system.processes import this_process
+from bothends.testing import Harness
+from tests.waiting import until
+from tests.worker.conftest import TOPIC, Placed
+from tests.worker.looking import assigned, paused
+from tests.worker.working import fast_time, lag, publish, working
+
+HOUR_S = 3_900
+
+
+def limit(**numbers):
+    """Tests share a database, so each has a name of its own."""
+    return Limit(f"l{uuid.uuid4().hex}", **numbers)
+
+
+def limited(desk, *limits, handler=None, **options):
+    desk.declare(handler or (lambda event, ctx: desk.note(ctx)), limit=limits, **options)
+    desk._config = replace(desk.config, gates=limit_gates(desk.consumer))
+
+
+def of(desk, tenant, id, key=None):
+    """``amount`` stands for the tenant."""
+    return desk.record(id, key or id, body=json.dumps({"order": key or id, "amount": tenant}).encode())
+
+
+def after(desk, seconds):
+    desk.forward(seconds)
+    desk.run(LineWaker(desk.config).wake_all_lines())
+    return [id for id, outcome in desk.retry_keys(forward_s=0.01) if outcome == "processed"]
+
+
+def test_a_tenant_over_its_limit_waits_its_turn_and_others_pass(desk):
+    limited(desk, limit(rate="1/h", by="amount"))
+    records = [of(desk, 1, "a1"), of(desk, 1, "a2", "z"), of(desk, 1, "a3", "y"), of(desk, 1, "a4", "z"), of(desk, 2, "b1")]
+    assert desk.deliver(*records) == ["processed", "parked", "parked", "parked", "processed"]
+    assert after(desk, 3_600) == []
+    desk.forward(300)
+    assert desk.deliver(of(desk, 1, "a5")) == ["parked"], "a slot is free, but not for a newcomer"
+    assert [after(desk, HOUR_S) for _ in range(5)] == [["a2"], ["a3"], ["a4"], ["a5"], []]
+    assert {attempt for _, attempt in desk.attempts()} == {1}
+
+
+def test_each_run_takes_a_slot_and_a_duplicate_takes_none(desk):
+    def handler(event, ctx):
+        if (ctx.message.id, ctx.attempt) == ("b", 1):
+            raise ValueError
+        desk.note(ctx)
+
+    limited(desk, limit(rate="1/h"), handler=handler, retry=Retry(first_s=1))
+    first = desk.record("a", "a")
+    desk.deliver(first)
+    desk.forward(HOUR_S)
+    assert desk.deliver(first, desk.record("b", "b")) == ["duplicate", "parked"]
+    assert desk.rows("attempts", "parked") == [(1,)]
+    assert after(desk, 60) == []
+    assert desk.rows("state", "blocked_keys") == [("waiting",)]
+    assert after(desk, HOUR_S) == ["b"]
+    assert desk.attempts() == [("a", 1), ("b", 2)]
+
+
+def test_a_batch_that_is_rolled_back_takes_new_slots(desk):
+    calls = []
+
+    def handler(event, ctx):
+        calls.append(ctx.message.id)
+        if ctx.message.id == "b":
+            raise ValueError
+
+    limited(desk, limit(rate="75/d"), handler=handler)  # two may run at once
+    assert desk.deliver(desk.record("a", "a"), desk.record("b", "b")) == ["parked", "parked"]
+    assert calls == ["a", "b"]
+
+
+def test_running_counts_the_runs_of_live_workers_and_ends_with_the_commit(desk, monkeypatch):
+    seen = []
+
+    def handler(event, ctx):
+        if ctx.message.id == "a1":
+            seen.extend(desk.deliver(of(desk, 1, "a2"), of(desk, 2, "b1")))
+            monkeypatch.setattr("bothends.stores.common.limits.lives", lambda worker: False)
+            seen.extend(after(desk, 1))
+            monkeypatch.undo()
+        ctx.begin()
+        desk.note(ctx)
+
+    desk.worker = this_process()
+    limited(desk, limit(running=1, by="amount"), handler=handler, effects=True)
+    desk.run(desk.store.sessions.open(desk.connection.driver, 60.0))
+    assert desk.deliver(of(desk, 1, "a1")) == ["processed"]
+    assert seen == ["parked", "processed", "a2"]
+    assert desk.deliver(of(desk, 1, "a3")) == ["processed"]
+
+
+def test_an_operators_numbers_count_at_once_and_old_counters_go(desk):
+    limited(desk, hourly := limit(rate="1/h"))
+    desk.deliver(desk.record("a", "a"), desk.record("b", "b"))
+    desk.run(store_override(desk.store.admin, hourly.name, Bounds("1/s")))
+    assert after(desk, 2) == ["b"]
+    counters = f"select name from {desk.table('limit_counters')} where name = '{hourly.name}:'"
+    desk.run(desk.store.inbox.sweep_counters())
+    assert desk.sql(counters)
+    desk.forward(100)
+    desk.run(desk.store.inbox.sweep_counters())
+    assert not desk.sql(counters)
+
+
+@pytest.mark.parametrize("by", [lambda event: 1 / 0, lambda event: [1]], ids=["raises", "list"])
+def test_a_message_whose_value_cannot_be_read_is_dead(desk, by):
+    limited(desk, limit(rate="1/h", by=by))
+    assert desk.deliver(desk.record("a")) == ["dead"]
+    [(reason, error)] = desk.rows("reason, error", "dead_letters")
+    assert (reason, "by= of the limit" in error) == ("schema", True)
+
+
+@pytest.mark.parametrize(("redact", "is_stored"), [([], True), (["email"], True), (["amount"], False)])
+def test_a_redacted_value_is_not_stored_with_its_line(desk, redact, is_stored):
+    desk.service = Service(desk.service.name, redact=redact)
+    limited(desk, limit(rate="1/h", by="amount"))
+    desk.deliver(of(desk, 123456789012, "a"), of(desk, 123456789012, "b"))
+    [(line,)] = desk.rows("line", "blocked_keys")
+    assert ("123456789012" in line) is is_stored
+
+
+def test_what_cannot_work_is_refused():
+    service, hourly = Service("shop"), Limit("api", rate="1/h")
+    with pytest.raises(ConfigError, match="at_most_once"):
+        service.consumer("a", at_most_once=True, limit=hourly).handle(Placed)(lambda event: None)
+    with pytest.raises(ConfigError, match="'tenant' is no attribute of Placed"):
+        service.consumer("b").handle(Placed, limit=Limit("t", running=1, by="tenant"))(lambda event: None)
+    with pytest.raises(ConfigError, match="is no Limit"):
+        service.consumer("c", limit="100/s")
+    service.consumer("d", limit=Limit("api", rate="2/h"))
+    with pytest.raises(ConfigError, match=r"api is 1/h at shop\.a, and 2/h at shop\.d"):
+        check_receivers([service])
+
+
+def test_a_harness_moves_its_clock_until_all_have_run():
+    @event("limits.synced", topic="syncs")
+    @dataclass
+    class Synced:
+        number: int
+
+    service, ran = Service("crm"), []
+
+    @service.consumer("sync", limit=Limit("api", rate="1/min")).handle(Synced)
+    async def sync(synced):
+        ran.append(synced.number)
+
+    with Harness(service) as harness:
+        db = harness.connection()
+        db.execute("begin")
+        for number in range(110):
+            service.outbox.add(db, Synced(number))
+        db.commit()
+        harness.settle()
+        assert harness._stage.clock.forwarded_s > 109 * 60
+    assert ran == list(range(110))
+
+
+@pytest.fixture
+def broker():
+    broker = MemoryBroker(f"memory://{uuid.uuid4().hex}")
+    broker.create_topic(TOPIC, 2)
+    yield broker
+    broker.close()
+
+
+def numbers(desk):
+    return next(row for row in desk.run(status.consumer_status(desk.store.admin)) if row["consumer"] == desk.consumer.name)
+
+
+@fast_time
+@pytest.mark.parametrize("by", [None, "amount"])
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_a_worker_uses_a_rate_and_does_not_exceed_it(desk, broker, by):
+    """The time is simulated."""
+    times = []
+    desk.declare(lambda event, ctx: times.append(time.monotonic()), limit=limit(rate="10/s", by=by))
+    publish(broker, desk, [(str(n), f"k{n % 7}") for n in range(30)])
+    with working(desk, broker):
+        until(lambda: len(times) == 15)
+        assert (numbers(desk)["waiting"] > 0) is (by is not None)
+        until(lambda: len(times) == 30)
+    assert min(later - earlier for earlier, later in zip(times, times[10:], strict=False)) >= 1
+    assert times[-1] - times[0] <= 29 / 9
+
+
+@fast_time
+def test_waiting_messages_have_a_limit_of_their_own(desk, broker):
+    desk.declare(lambda event, ctx: desk.note(ctx), limit=limit(rate="1/h", by="amount"))
+    publish(broker, desk, [(str(n), f"k{n}") for n in range(21)])
+    with working(desk, broker, room=Room(messages=5)):
+        until(lambda: lag(desk, broker) == 0)
+        assert [numbers(desk)[name] for name in ("waiting", "parked", "parked_keys", "parked_full")] == [20, 0, 0, False]
+        publish(broker, desk, [(str(n), f"k{n}") for n in range(21, 51)])
+        until(lambda: numbers(desk)["parked_full"])
+
+
+@fast_time
+def test_a_consumer_whose_slow_limit_all_messages_share_leaves_the_rest_with_the_broker(desk, broker, monkeypatch):
+    monkeypatch.setattr("bothends.worker.line_duties.PAUSING_KEYS", 3)
+    desk.declare(lambda event, ctx: desk.note(ctx), limit=(hourly := limit(rate="1/h")))
+    publish(broker, desk, [(str(n), f"k{n}") for n in range(4)])
+    with working(desk, broker) as worker:
+        until(lambda: assigned(worker) == paused(worker) != set())
+        assert desk.rows("id", "runs") == []
+        publish(broker, desk, [("later", "later")])
+        desk.run(store_override(desk.store.admin, hourly.name, Bounds("1000/s")))
+        until(lambda: len(desk.effects()) == 5)
