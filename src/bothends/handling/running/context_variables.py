@@ -9,8 +9,7 @@ from functools import partial
 
 from bothends.core.message_names import TASK_TYPE, message_name
 from bothends.core.states import Outcome
-from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
-from bothends.handling.transactions.on_dead import OnDeadCall
+from bothends.handling.transactions.delivery import Delivery, OwedCall, hide_all, log_fields
 from bothends.service import name_of
 from bothends.telemetry import sentry
 from bothends.telemetry.sentry_redaction import Hiding
@@ -47,7 +46,7 @@ def report_dead(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[De
             _report_failed_on_dead(reporting, consumer, one.on_dead)
 
 
-def _report_failed_on_dead(reporting: sentry.Sentry, consumer: str, call: OnDeadCall) -> None:
+def _report_failed_on_dead(reporting: sentry.Sentry, consumer: str, call: OwedCall) -> None:
     """Reports the failure of an ``on_dead`` function as an event of its own, beside that of the dead letter."""
     scopes, call.stand_in.scopes = call.stand_in.scopes, None
     error, call.error = call.error, None

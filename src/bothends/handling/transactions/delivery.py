@@ -6,7 +6,7 @@ import enum
 import math
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -21,6 +21,7 @@ from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error, text_of
 from bothends.core.limits import Use
 from bothends.core.message_names import cause_of_task, task_of
+from bothends.core.on_dead import OnDeadReport
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import Outcome
 from bothends.core.unavailability import OnceCalls
@@ -29,16 +30,17 @@ from bothends.events import queue_of
 from bothends.message import Message, Record
 from bothends.stores.common.sequences import Entity
 from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers, queue_key
+from bothends.stores.steps import Steps
 from bothends.telemetry import traces
 
 if TYPE_CHECKING:
-    from bothends.handling.transactions.on_dead import OnDeadCall
     from bothends.service import Consumer, Handler
     from bothends.telemetry.sentry import Scopes
 
 __all__ = [
     "DecodeResult",
     "Delivery",
+    "OwedCall",
     "Waiting",
     "hide_all",
     "log_fields",
@@ -70,6 +72,25 @@ class Waiting(NamedTuple):
     """What operators are shown with the message."""
     last: bool = False
     """Whether a retried key goes to the end of the line, and not back to its turn."""
+
+
+class OwedCall(Protocol):
+    """The call of ``on_dead`` that a dead letter is owed. ``on_dead.py`` implements and explains it."""
+
+    stand_in: Delivery
+    report: OnDeadReport | None
+    error: BaseException | None
+
+    @property
+    def is_due(self) -> bool: ...
+
+    def bind_failure(self) -> Handler: ...
+
+    def save_cause(self, crashes: int) -> Steps[None]: ...
+
+    def claim(self, pending: list[tuple[Delivery, bool, StoredMessage]]) -> Steps[bool]: ...
+
+    def fail(self, error: BaseException) -> None: ...
 
 
 class Delivery(msgspec.Struct, eq=False):
@@ -127,7 +148,7 @@ class Delivery(msgspec.Struct, eq=False):
     """What its history is to record of the latest run, if that fails."""
     may_be_committed: bool = False
     """Whether a COMMIT of its run got no answer, and no later run can show that it has not landed."""
-    on_dead: OnDeadCall | None = None
+    on_dead: OwedCall | None = None
     """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
     waiting: Waiting | None = None
     """Set if it must not run now, although nothing is wrong with it."""

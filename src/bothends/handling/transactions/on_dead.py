@@ -22,20 +22,20 @@ from bothends.errors import HandlerEndedTransaction, StoreUnavailable
 from bothends.handling.transactions.commands import Released
 from bothends.handling.transactions.crash_suspects import CrashSuspect
 from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.verdict import Unattributed
 from bothends.service import Handler
 from bothends.service.on_dead import HandlerFailure, count_arguments
 from bothends.stores import on_dead
 from bothends.stores.faults import within
 from bothends.stores.on_dead import CallState
+from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import sentry
 
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
 
-__all__ = ["CRASHES_MAX", "OnDeadCall", "note_unanswered_commit", "plan_on_dead", "resume_on_dead"]
+__all__ = ["CRASHES_MAX", "note_unanswered_commit", "plan_on_dead", "resume_on_dead"]
 
 CRASHES_MAX = 5
 """Deaths of the process after which a function is given up, if the consumer has ``Retry(crashes=None)``."""
@@ -87,10 +87,10 @@ class OnDeadCall:
         count = count_arguments(function)
         return replace(self._function, function=lambda event, ctx: function(*(event, ctx, failure)[:count]))
 
-    def save_cause(self, suspect: CrashSuspect | None) -> Steps[None]:
-        """Alone. Stores the cause, once."""
+    def save_cause(self, crashes: int) -> Steps[None]:
+        """Alone. Stores the cause, once. ``crashes`` are those that its start markers count so far."""
         if self.is_due and not self._is_saved:
-            cause = _SavedCause(self._failure, _describe_stage(self._delivery), 0 if suspect is None else suspect.crashes)
+            cause = _SavedCause(self._failure, _describe_stage(self._delivery), crashes)
             config = self._config
             yield from on_dead.write_due(config.store.admin, config.number, self._delivery.name, msgspec.json.encode(cause))
             self._is_saved = True
@@ -108,17 +108,17 @@ class OnDeadCall:
         if sentry.active() is not None:
             self.error = error
 
-    def claim(self, writes: PendingWrites) -> Steps[bool]:
+    def claim(self, pending: list[tuple[Delivery, bool, StoredMessage]]) -> Steps[bool]:
         """Inside. Returns whether the function must be called now. Records the answer, in the database and in the history of
-        the pending dead letter; both count only if the transaction is committed."""
+        the dead letter in ``pending``; both count only if the transaction is committed."""
         self.report = None
-        dying = [(dead, stored.fingerprint) for _, dead, stored in writes.stored] == [(True, self._failure.fingerprint)]
+        dying = [(dead, stored.fingerprint) for _, dead, stored in pending] == [(True, self._failure.fingerprint)]
         if not dying:  # it has turned out to be a duplicate, or its key waits
             yield from on_dead.withdraw(self._config.store.admin, self._config.number, self._delivery.name)
             return False
         report = self.report = yield from self._decide()
-        [(delivery, _, stored)] = writes.stored
-        writes.stored = [(delivery, True, stored._replace(history=history_with_report(stored.history, report)))]
+        [(delivery, _, stored)] = pending
+        pending[0] = delivery, True, stored._replace(history=history_with_report(stored.history, report))
         return report["state"] == "done"
 
     def _decide(self) -> Steps[OnDeadReport]:
@@ -165,7 +165,7 @@ def resume_on_dead(config: ConsumerConfig, delivery: Delivery, suspect: CrashSus
     if cause.stage == _describe_stage(delivery):
         delivery.charge(cause.failure)
         plan_on_dead(config, delivery)
-        assert delivery.on_dead is not None
+        assert isinstance(delivery.on_dead, OnDeadCall)
         delivery.on_dead.resume(suspect.crashes - cause.crashes)
 
 

@@ -35,11 +35,11 @@ from bothends.handling.transactions.commands import (
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import CrashSuspect, names_of
-from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.delivery import Delivery, OwedCall
 from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRuns
 from bothends.handling.transactions.gates import Passage
 from bothends.handling.transactions.marker_calls import OpenCall, call_of
-from bothends.handling.transactions.on_dead import OnDeadCall, note_unanswered_commit, plan_on_dead, resume_on_dead
+from bothends.handling.transactions.on_dead import note_unanswered_commit, plan_on_dead, resume_on_dead
 from bothends.handling.transactions.outage_gate import OutageFailure
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.replies import expire, expire_unless_begun
@@ -126,7 +126,7 @@ class HandlerTransaction(ABC):
         """Whether a run of the open transaction has lost its connection in a cancelled statement."""
         self._passage: Passage | None = None
         """Set if the messages of the current transaction have to pass gates."""
-        self._on_dead: OnDeadCall | None = None
+        self._on_dead: OwedCall | None = None
         """Set while the current transaction stores a dead letter whose type has an ``on_dead`` function."""
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
@@ -369,9 +369,9 @@ class HandlerTransaction(ABC):
         yield from self._send_pipeline()
         return [delivery for left in groups[ran:] for delivery in left]
 
-    def _call_on_dead(self, call: OnDeadCall, writes: PendingWrites) -> Commands[None]:
+    def _call_on_dead(self, call: OwedCall, writes: PendingWrites) -> Commands[None]:
         """Calls the function of the dead letter in ``writes``, if it may be called."""
-        if not (yield from self._execute_bookkeeping(call.claim(writes))):
+        if not (yield from self._execute_bookkeeping(call.claim(writes.stored))):
             return
         try:
             writes.rows_added = (yield from self._call_handler([call.stand_in])).rows_added
@@ -556,7 +556,7 @@ class HandlerTransaction(ABC):
                 self._write_start_marker(part) if suspect is None else self._isolate_crash_suspect(part, suspect)
             )
         if on_dead is not None:
-            yield from self._execute_bookkeeping(on_dead.save_cause(suspect))
+            yield from self._execute_bookkeeping(on_dead.save_cause(0 if suspect is None else suspect.crashes))
 
     def _handle_if_confirmed(self, part: Sequence[Delivery]) -> Commands[None]:
         """Carries out the transaction, with those messages that the gates still let pass."""
