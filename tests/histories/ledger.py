@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from bothends.codecs import manifests, resent
-from tests.histories.application import OUTBOX_KEEP_S, TOPIC_OF, TYPE_OF
+from tests.histories.application import KEYS, OUTBOX_KEEP_S, TOPIC_OF, TYPE_OF
 
 
 @dataclass(eq=False)
@@ -13,6 +13,7 @@ class Event:
     label: str
     type: str
     due_s: float
+    key: str = KEYS[0]
     published_s: float | None = None
     """When the broker first confirmed it."""
     is_kept: bool = False

@@ -107,7 +107,7 @@ class World:
                 connection.execute(Sql(f"insert into orders values ('{label}')"))
                 happened = CLASS_OF[type_](KEYS[number % len(KEYS)], label)
                 id = self._code.shop.outbox.add(connection.driver, happened, delay=delay)
-                self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s)
+                self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s, happened.key)
                 if failure is not None:
                     self.failures[label] = failure
             connection.commit()

@@ -93,7 +93,7 @@ def erase(world):
         answer = world.change("erase", "--key", KEYS[0], "--unhandled")
     if answer and answer["erased"]:
         events = world.ledger.events
-        of_key = [one for one in events.values() if int(one.label.rpartition("-")[2]) % len(KEYS) == 0]
+        of_key = [one for one in events.values() if one.key == KEYS[0]]
         excuses.erased(world, of_key, [events[one["id"]] for one in answer["given_up"] if one["id"] in events])
 
 

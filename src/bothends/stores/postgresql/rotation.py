@@ -2,7 +2,7 @@
 
 The sequence decides which of three children gets a row. It comes to the outbox's next child after ``CHILD_ROWS`` events, or is
 moved there after a week. The child before stays, to refuse the ids that it has, until its oldest row may be two weeks old.
-Rows are never deleted one by one: they have no replica identity, so a publication of all tables would refuse that.
+Relays never delete single rows: these have no replica identity, so a publication of all tables would refuse that.
 """
 
 from __future__ import annotations
