@@ -48,6 +48,12 @@ class Bill:
     order: str
 
 
+@event("measured", key="order", topic="measures", version=3, codec="avro")
+@dataclass
+class Measured:
+    order: str
+
+
 class Bench:
     def __init__(self, url, service):
         self.url = url
@@ -129,6 +135,19 @@ def test_the_last_event_fires_once_and_the_name_is_then_free(bench):
     again = bench.set(Remind("2"), after=NOW)
     assert (again.moved, bench.fire()) == (False, 1)
     assert len(set(bench.fired())) == 2
+
+
+def test_a_fired_event_is_the_row_that_add_writes_with_the_time_when_it_was_due(bench):
+    options = {"headers": [("tenant", b"\xff")], "subject": "s", "traceparent": f"00-{'1' * 32}-{'2' * 16}-01"}
+    with bench.transaction() as tx:
+        bench.service.outbox.add(tx, Measured("7"), **options)
+    done = bench.set(Measured("7"), after=HOUR, **options)
+    bench.fire(3 * HOUR)
+    added, fired = bench.sql(
+        "select source, type, topic, key, body, content_type, version, attributes, headers, deliver_at from {s}.outbox"
+    )
+    assert added == fired
+    assert round((done.due_at - datetime.fromisoformat(bench.fired("time")[1])) / HOUR) == 3  # the clock has moved it back
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,8 @@ OVERDUE_S = 60.0
 def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) -> list[Trouble]:
     found = []
     if counts.due and (counts.overdue_s > OVERDUE_S or not (has_relay or has_debezium)):
+        timers_are = amount(counts.due, "timer is", "timers are")
+        what = f"{timers_are} overdue, by up to {counts.overdue_s:.0f} s"
         if has_relay:
             fix = (
                 "upgrade the relays, since earlier releases fire no timers; else see `timers_not_fired` in their log, or end "
@@ -23,9 +25,9 @@ def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) 
         elif has_debezium:
             fix = "start `bothends work` of this release for a service with debezium=True, or `bothends relay`"
         else:
+            what = f"{timers_are} overdue, and no relay is alive"
             fix = "start `bothends relay`"
-        late = amount(counts.due, "timer is", "timers are")
-        found.append(Trouble("timers_overdue", f"{late} overdue, by up to {counts.overdue_s:.0f} s", fix))
+        found.append(Trouble("timers_overdue", what, fix))
     if counts.refused:
         found.append(
             Trouble(
