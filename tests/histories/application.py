@@ -27,6 +27,8 @@ CLASS_OF = {
     for type_, topic in TOPIC_OF.items()
 }
 TABLES = {"shop": "orders (label text)", "stock": "effects (label text, handler text, consumer text, has_inbox integer)"}
+REJECTIONS = "rejections (label text, consumer text, name text)"
+"""The table of ``stock`` in which each call of ``on_dead`` writes a row."""
 
 
 @dataclass(frozen=True)
@@ -109,6 +111,7 @@ def declare(release, urls, failures):
             function = _function(handler, one, failures)
             function.__qualname__ = handler + (release.suffix if handler == "refund" else "")
             consumer.handle(CLASS_OF[TYPE_OF[handler]])(function)
+            consumer.on_dead(CLASS_OF[TYPE_OF[handler]])(_rejection(one.first_name))
     return module
 
 
@@ -122,6 +125,14 @@ def _function(handler, consumer, failures):
         ctx.connection.execute(insert)
 
     return handle
+
+
+def _rejection(consumer):
+    def reject(happened, ctx):
+        name = f"{ctx.message.source} {ctx.message.id}"  # ``format=`` may give the same event another one
+        ctx.connection.execute(f"insert into rejections select '{happened.label}', '{consumer}', '{name}'")
+
+    return reject
 
 
 FOR_GOOD, FOR_NOW = Permanent, TimeoutError

@@ -15,6 +15,8 @@ _SHOWN = 4
 def check_no_repeats(world):
     doubled = [effect for effect, count in world.effects().items() if count > 1 + world.ledger.repeats[effect]]
     _refuse("doubled", doubled)
+    rejected = world.sql("stock", "select label, consumer from rejections group by label, consumer, name having count(*) > 1")
+    _refuse("doubled", [(label, f"{consumer}.on_dead") for label, consumer in rejected])
 
 
 class Look:

@@ -10,7 +10,7 @@ from bothends import ConfigError
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
 from tests.histories import application, commands, excuses, wiring
-from tests.histories.application import CLASS_OF, KEYS, TABLES, TOPIC_OF, Release
+from tests.histories.application import CLASS_OF, KEYS, REJECTIONS, TABLES, TOPIC_OF, Release
 from tests.histories.faults import Fault
 from tests.histories.ledger import Event, Ledger
 from tests.histories.processes import Process
@@ -39,7 +39,7 @@ class World:
         self.declare(self.release)
         self.run("schema", "apply")
         self.run("topics", "create")
-        for service, table in TABLES.items():
+        for service, table in (*TABLES.items(), ("stock", REJECTIONS)):
             self.sql(service, f"create table {table}")
 
     def note(self, line):

@@ -7,6 +7,7 @@ from datetime import timedelta
 
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
+from tests.histories import repairs
 from tests.histories.application import CLASS_OF, FOR_GOOD, FOR_NOW, INBOX_KEEP_S, MODULE
 from tests.histories.clock import HOUR_S
 from tests.histories.ledger import Event
@@ -37,6 +38,14 @@ def start(world):
 def failing_events(world):
     """They become dead letters, until an operator mends their cause."""
     world.traffic(failure=FOR_GOOD)
+
+
+@step
+def redrive_too_early(world):
+    """Their cause is not mended, so the dead letters come back. ``on_dead`` has been called for them already."""
+    letters = [one for one in world.dead_letters() if one["reason"] == "permanent"]
+    require(letters and world.failures)
+    repairs.redrive(world, letters)
 
 
 @step
