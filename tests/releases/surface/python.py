@@ -26,7 +26,7 @@ _ALWAYS = (
 _PROTOCOL = re.compile(r"__(call|a?enter|a?exit|a?iter|await|len|getitem|contains|bool)__")
 _ADAPTERS = ("bothends.stores", "bothends.brokers", "bothends.testing.conformance")
 """Adapters live in this repository, so the types that these names lead to are its own affair."""
-_OBJECTS = ("bothends.django.outbox", "bothends.django.inbox")
+_OBJECTS = ("bothends.django.outbox", "bothends.django.inbox", "bothends.django.timers")
 """Objects whose classes have no public name."""
 _MISSING = object()
 
