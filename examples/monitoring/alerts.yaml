@@ -135,6 +135,14 @@ groups:
         annotations:
           summary: "{{ $labels.consumer }} takes in nothing new, because too much is parked"
           description: "See `bothends keys list --consumer {{ $labels.consumer }}`."
+      - alert: BothendsSystemUnavailable
+        expr: |
+          (max by (consumer, system) (bothends_outage_age_seconds) > 300)
+          * on (consumer) group_left (owner, runbook) topk by (consumer) (1, bothends_consumer_info)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} has waited {{ $value | humanizeDuration }} for {{ $labels.system }}"
+          description: "Its messages wait at no attempt. `bothends health` warns before the broker's retention ends that."
       - alert: BothendsJobLate
         expr: |
           (max by (consumer) (bothends_job_late_seconds) > 300)

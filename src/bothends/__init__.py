@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from bothends.errors import RequestFailed as RequestFailed
     from bothends.errors import RetryAfter as RetryAfter
     from bothends.errors import Transient as Transient
+    from bothends.errors import Unavailable as Unavailable
     from bothends.errors import UnsafeSavepoint as UnsafeSavepoint
     from bothends.events import NOT_DONE as NOT_DONE
     from bothends.events import UNSET as UNSET
@@ -76,7 +77,7 @@ _ROOMS = {
     "core.timers": "TimerSet",
     "errors": "AddError BothendsError ConfigError DuplicateEventId EffectNotAllowed EventNotAwaited "
     "HandlerEndedTransaction InvalidEvent MissingKey NoTransaction NotSent Permanent RetryAfter Transient "
-    "UnsafeSavepoint InProgress NoResult PayloadConflict ReplyTimeout RequestFailed",
+    "Unavailable UnsafeSavepoint InProgress NoResult PayloadConflict ReplyTimeout RequestFailed",
     "events": "EventId NOT_DONE NotDone Tombstone UNSET command event",
     "foreign": "ForeignJson",
     "inbox": "Inbox",

@@ -71,9 +71,9 @@ class Ground:
         """``bothends relay``, so many times: each a supervisor with one child."""
         return [self._start(f"relay-{n}", ["bothends", "relay", APP]) for n in range(count)]
 
-    def workers(self, count: int, processes: int = 1) -> list[Process]:
+    def workers(self, count: int, processes: int = 1, app: str = APP) -> list[Process]:
         """``bothends work``, so many times, with ``processes`` children each."""
-        return [self._start(f"work-{n}", ["bothends", "work", APP, "--processes", str(processes)]) for n in range(count)]
+        return [self._start(f"work-{n}", ["bothends", "work", app, "--processes", str(processes)]) for n in range(count)]
 
     def writers(self, processes: int, *, first: int = 0, **options: object) -> list[Process]:
         """Writer processes of ``load.py``, numbered from ``first``; each ends by itself when its share is written, or on

@@ -399,6 +399,7 @@ def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:
         "schema_keys": 0,
         "paused": False,
         "parked_full": False,
+        "outages": [],
         "hours": [],
         "lag": 0,
         "parked": 0,

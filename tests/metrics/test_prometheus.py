@@ -62,6 +62,7 @@ TROUBLE = {
     "ManifestsMissing": {"manifests_missing": 1},
     "NotVerified": {"verification_stalled": 1},
     "ParkingFull": {"parked_full": 1},
+    "SystemUnavailable": {"outage_age_seconds": 301},
     "JobLate": {"job_late_seconds": 301},
     "LoopStuck": {"process_live": 0},
     "Restarting": {"process_restarts_total": "0+1"},

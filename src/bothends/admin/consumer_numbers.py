@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Sequence
 
-from bothends.admin import causes, troubles
+from bothends.admin import causes, outages, troubles
 from bothends.admin.status_types import (
     ConsumerNumbers,
     ExclusiveRun,
@@ -97,6 +97,7 @@ def _numbers_of(
         "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
         "stalled_starts": None,
         "exclusive": (yield from _exclusive(admin, row.id)),
+        "outages": (yield from outages.read(admin, row.id)),
         "progress_age_s": None if progress_s == math.inf else rounded(progress_s),
         "start_ages_s": [rounded(age) for age in starts.values() if age < progress_s],
         "troubles": [
@@ -162,6 +163,7 @@ def never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> C
         "stalled_s": None,
         "stalled_by": None,
         "exclusive": [],
+        "outages": [],
         "progress_age_s": None,
         "start_ages_s": [],
         "stalled_starts": None,

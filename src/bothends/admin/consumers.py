@@ -14,7 +14,7 @@ from bothends.repairs.audit import Actor, audit, consumer_row
 from bothends.repairs.errors import Refused
 from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
-from bothends.stores import answered
+from bothends.stores import answered, outage_rows
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import WORKER_GONE_S, Recorded, functions_of, seen
@@ -65,11 +65,15 @@ def of_worker(console: Console, name: str) -> tuple[Service, str]:
 
 
 def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Steps[bool]:
-    """Pauses or resumes a consumer. Returns False, and writes no audit row, if it was in that state already."""
+    """Pauses or resumes a consumer. Resuming also makes its probes of unavailable systems due. Returns False, and writes no
+    audit row, if nothing has changed."""
     row = yield from consumer_row(admin, name)
-    if not (yield from consumer_rows.set_paused(admin, row.id, paused)):
+    is_switched = yield from consumer_rows.set_paused(admin, row.id, paused)
+    probes = not paused and (yield from outage_rows.probe_now(admin, row.id))
+    if not (is_switched or probes):
         return False
-    if not paused and (pause := (yield from last_pause(admin, row.names))):  # no missing version could come meanwhile
+    # No missing version could come during the pause.
+    if is_switched and not paused and (pause := (yield from last_pause(admin, row.names))):
         yield from wait_longer(admin, row.id, max(0.0, float(pause["age_s"])), GAP_PATIENCE_MAX.total_seconds())
     yield from audit(admin, actor, "consumers pause" if paused else "consumers resume", name, {})
     return True

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
 
+from bothends.admin import outages
 from bothends.admin.hooks import Problem, StatusHooks
 from bothends.admin.limit_findings import find_stuck_lines
 from bothends.admin.status_types import (
@@ -296,7 +297,7 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
         *_position_lost(name, status),
         *_shared(name, status),
         *_dead_and_blocked(name, status),
-        *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in problems),
+        *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in (*outages.problems(status), *problems)),
         *_stalled(name, status),
         *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in find_stuck_lines(status)),
         *_misspelt(name, status),

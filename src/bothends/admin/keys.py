@@ -18,6 +18,7 @@ from bothends.repairs.dead_letters import edit
 from bothends.repairs.errors import NotThere, Refused
 from bothends.repairs.redrive import redrive
 from bothends.service import Consumer
+from bothends.stores import outage_rows
 from bothends.stores.common.sequences import Entity, SequenceSteps
 from bothends.stores.contract import AdminSteps, OutboxSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
@@ -25,7 +26,7 @@ from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.key_rows import Head, Queue
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.start_markers import crashed_with
-from bothends.stores.rows import queue_key
+from bothends.stores.rows import OrderingKey, queue_key
 from bothends.stores.steps import Steps
 
 __all__ = ["advance", "answer", "keys", "later_versions", "receiver_of", "record_of_head", "replace", "retry", "show", "skip"]
@@ -116,6 +117,9 @@ def retry(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: 
     if redriven is not None:
         yield from redrive(admin, redriven, actor)
     yield from key_rows.go_on(admin, found.queue)
+    yield from outage_rows.probe_with(
+        admin, found.queue.consumer, OrderingKey(found.queue.topic, found.queue.keyed, queue_key(key))
+    )
     yield from audit(
         admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {"topic": found.queue.topic, "redriven": redriven}
     )

@@ -176,6 +176,8 @@ def _of_consumer(one: ConsumerStatus, more: _More, hooks: StatusHooks) -> dict[S
             plain["consumer_lag"] = one["lag"]
             plain["consumer_drain_seconds"] = math.inf if one["drain_s"] is None else one["drain_s"]
     found: dict[Series, float] = {(metric, name): value for metric, value in plain.items()}
+    for outage in one["outages"]:
+        found["outage_age_seconds", name, outage["name"], outage["system"]] = outage["age_s"]
     found["consumer_info", name, one["owner"], one["runbook"] or ""] = 1
     for wait in one["limits"]:
         found["limit_waiting_keys", name, wait["limit"]] = wait["keys"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from bothends.admin import troubles
+from bothends.admin import outages, troubles
 from bothends.admin.console import Console
 from bothends.admin.status_types import ConsumerStatus
 from bothends.admin.topics import declared, has_manifests, in_use
@@ -175,7 +175,7 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
             gaps += [f"queue {queue_of(topic)} is missing"] if consumer["worker_seen_age_s"] is not None else []
         elif consumer["worker_seen_age_s"] is not None or broker.topic(topic).state != "missing":
             gaps.append(f"it has no queue for {topic}, and never gets the events that are published meanwhile")
-    found = [old for one in states if (old := backlog_old(one.name, one.oldest_s, one.keep_s))]
+    found = [old for one in states if (old := backlog_old(one.name, outages.backlog_age_s(consumer, one), one.keep_s))]
     if gaps:
         found.append(
             Trouble(

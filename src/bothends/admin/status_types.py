@@ -139,6 +139,16 @@ class ExclusiveRun(TypedDict):
     age_s: float
 
 
+class OutageStatus(TypedDict):
+    """The handler or task `name` waits for another `system`. Its `state` is `retrying`, `probing` or `resuming`."""
+
+    name: str
+    system: str
+    state: str
+    age_s: float
+    next_try_s: float
+
+
 class ConsumerNumbers(DeadLetterCounts):
     """What a consumer's database tells. Only the broker knows `lag`, `drain_s`, `positions_lost` and `stalled_s`.
 
@@ -174,6 +184,7 @@ class ConsumerNumbers(DeadLetterCounts):
     stalled_by: str | None
     stalled_starts: int | None
     exclusive: list[ExclusiveRun]
+    outages: list[OutageStatus]
     progress_age_s: float | None
     start_ages_s: list[float]
     troubles: list[TroubleStatus]

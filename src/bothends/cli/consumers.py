@@ -68,7 +68,7 @@ def resume_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Let a paused consumer go on."""
+    """Let a paused consumer go on. If it waits for an unavailable system, try that now."""
     _set(consumer, False, app_, by, reason, yes, json)
 
 

@@ -36,7 +36,7 @@ import sqlite3
 from dataclasses import dataclass
 from datetime import timedelta
 
-from bothends import Context, Service, event
+from bothends import Context, Retry, Service, event
 from bothends.explorer import case
 
 TABLES = """
@@ -55,7 +55,8 @@ class OrderPlaced:
 
 # With outbox_keep, `bothends health` names each event that the broker loses, and how to send it again.
 shop = Service("shop", outbox_keep=timedelta(days=7))
-stock = shop.consumer("stock", owner="you")
+# These errors mean that a system which a handler calls is down: events then wait for it, and spend no attempt.
+stock = shop.consumer("stock", owner="you", retry=Retry(unavailable=[ConnectionError, TimeoutError]))
 
 
 def place(connection: sqlite3.Connection, order: OrderPlaced) -> None:

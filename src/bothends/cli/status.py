@@ -7,6 +7,7 @@ from collections import Counter
 
 import typer
 
+from bothends.admin import outages
 from bothends.admin.console import console
 from bothends.admin.health import findings
 from bothends.admin.requests import command_findings
@@ -128,6 +129,8 @@ def _say_details(consumer: ConsumerStatus, app: str | None) -> None:
         say(f"{consumer['consumer']}: {amount(consumer['waiting'], 'message waits', 'messages wait')} at no attempt")
     for wait in consumer["limits"]:
         say(describe_wait(wait))
+    for outage in consumer["outages"]:
+        say(f"{consumer['consumer']}: {outages.sentence(outage)}")
     if consumer["parked_full"]:
         say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
     for run in consumer["exclusive"]:

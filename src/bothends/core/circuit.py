@@ -84,7 +84,7 @@ class Circuit(NamedTuple):
     probes: int = 0
     """Probes that have failed in a row."""
     probe: str = ""
-    """The key that may run while it is open."""
+    """The digest of the key that may run while it is open."""
     pace: int = 0
     """The keys of the latest step while resuming."""
 

@@ -3,19 +3,22 @@ unavailable. A row is changed only if it is as it was read, so no lock outlives 
 
 from __future__ import annotations
 
-import json
+from hashlib import sha256
 from typing import NamedTuple
 
 from bothends.core.circuit import Circuit, CircuitState
-from bothends.stores.common.parked_messages import KEY, key_values
 from bothends.stores.dialect import COUNT, SqlTexts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["Circuits", "delete", "has_due_retry", "is_probe_running", "probe_name", "probe_now", "probe_with", "read", "write"]
+__all__ = ["Circuits", "delete", "digest_of", "has_due_retry", "is_probe_running", "probe_now", "probe_with", "read", "write"]
 
 _CIRCUITS_MAX = 1_000
-_DUE_MAX = 200
+_DUE = (
+    "select topic, keyed, key, state, lease_until from {s}.blocked_keys where consumer = :consumer and state <> 'held' "
+    "and next_at <= {now} order by next_at limit 1000"
+)
+"""Keys are leased in this order, so the leased ones are among these."""
 _COLUMNS = ("serial", "since", "next_at", "state", "proven", "system", "call", "keys", "probes", "probe", "pace")
 """In the order of ``Circuit``."""
 _AS_READ = "where consumer = :consumer and handler = :handler and version = :version"
@@ -77,32 +80,26 @@ def delete(texts: SqlTexts, consumer: int, handler: str, version: int) -> Steps[
     yield texts.change(f"delete from {{s}}.outages {_AS_READ}", consumer=consumer, handler=handler, version=version)
 
 
-def probe_name(key: OrderingKey) -> str:
-    """Returns the value of ``Circuit.probe`` for a key."""
-    return json.dumps([key.topic, bool(key.keyed), key.key.hex()])
+def digest_of(key: OrderingKey) -> str:
+    """Returns what a circuit stores of a key, which may be personal data."""
+    return sha256(ascii((key.topic, bool(key.keyed), bytes(key.key))).encode()).hexdigest()[:16]
 
 
 def is_probe_running(texts: SqlTexts, consumer: int, probe: str) -> Steps[bool]:
-    """Returns whether a worker has a lease on this key. That of a killed worker runs out."""
+    """Returns whether a worker has a lease on the key with this digest. That of a killed worker runs out."""
     if not probe:
         return False
-    topic, keyed, key = json.loads(probe)
     found = yield texts.sql(
-        f"select 1 from {{s}}.blocked_keys where {KEY} and lease_until > {{leaseclock}}",
+        f"select topic, keyed, key from ({_DUE}) due where lease_until > {{leaseclock}}",
         consumer=consumer,
-        **key_values(OrderingKey(topic, keyed, bytes.fromhex(key))),
         **texts.lease_clock(),
     )
-    return bool(found.rows)
+    return any(digest_of(OrderingKey(*row)) == probe for row in found.rows)
 
 
 def has_due_retry(texts: SqlTexts, consumer: int) -> Steps[bool]:
     """Returns whether a failed message should have run again by now, as after a time without workers."""
-    found = yield texts.sql(
-        "select 1 from (select state from {s}.blocked_keys where consumer = :consumer and state <> 'held' and next_at <= {now} "
-        f"order by next_at limit {_DUE_MAX}) due where state = 'retrying' limit 1",
-        consumer=consumer,
-    )
+    found = yield texts.sql(f"select 1 from ({_DUE}) due where state = 'retrying' limit 1", consumer=consumer)
     return bool(found.rows)
 
 
@@ -117,5 +114,5 @@ def probe_with(texts: SqlTexts, consumer: int, key: OrderingKey) -> Steps[None]:
     yield texts.change(
         f"update {{s}}.outages set version = version + 1, serial = serial + 1, probe = :probe {_OPEN}",
         consumer=consumer,
-        probe=probe_name(key),
+        probe=digest_of(key),
     )

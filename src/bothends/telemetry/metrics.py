@@ -110,6 +110,9 @@ OF_DATABASES = {
     "limit_oldest_age_seconds": Metric("gauge", "consumer limit", "How long the first message has waited for that limit."),
     "parked_oldest_age_seconds": Metric("gauge", "consumer", "The longest time that a parked key has waited."),
     "parked_full": Metric("gauge", "consumer", "1 if the consumer takes in nothing new, because too much is parked."),
+    "outage_age_seconds": Metric(
+        "gauge", "consumer name system", "How long a handler or task has waited for an unavailable system. Left out if none."
+    ),
     "held_keys": Metric("gauge", "consumer", "Keys that are held behind a dead letter."),
     "dead_letters": Metric("gauge", "consumer reason", "Open dead letters, by the reason of their cause."),
     "dead_letters_on_hold": Metric("gauge", "consumer", "Open dead letters whose cause an operator has put on hold."),

@@ -30,6 +30,9 @@ _TIMES: tuple[tuple[str, tuple[str, ...]], ...] = (
 """Every stored time that is waited for or counted from. Leases of relays are left out, since the relay of a test must keep
 its lease."""
 
+_NO_OUTAGE = (
+    "and (consumer, topic, key, keyed) not in (select consumer, topic, key, keyed from {s}.parked where reason = 'unavailable')"
+)
 _MARGIN_S = 0.01
 """Added to each wait, since SQLite's clock only has milliseconds: without it, a row that is just due might be missed."""
 
@@ -79,15 +82,17 @@ def earlier(store: Store, name: str, columns: Sequence[str], seconds: float) -> 
     yield store.admin.sql(f"update {{s}}.{name} set {assignments}", by=float(seconds))._replace(rows=False)
 
 
-def seconds_to_next_retry(store: Store, consumers: Sequence[int]) -> Steps[float | None]:
+def seconds_to_next_retry(store: Store, consumers: Sequence[int], *, outages: bool = True) -> Steps[float | None]:
     """Returns the seconds until the next retry is due (0: now), or None if none waits.
 
     Counts messages parked by ``consumers`` (their ids) and held events. Delayed events, timers, keys that an operator must
-    release, and messages that wait for a newer schema don't count.
+    release, and messages that wait for a newer schema don't count. Without ``outages``, neither do those that wait
+    for an unavailable system.
     """
     numbers = ", ".join(str(int(number)) for number in consumers) or "null"
     waits: list[float] = []
-    for name, whose in (("blocked_keys", f"and consumer in ({numbers})"), ("held", "")):
+    but = "" if outages else _NO_OUTAGE
+    for name, whose in (("blocked_keys", f"and consumer in ({numbers}) {but}"), ("held", "")):
         result = yield store.admin.sql(f"select {{age:min(next_at)}} from {{s}}.{name} where state = 'retrying' {whose}")
         if (overdue_s := result.rows[0][0]) is not None:
             waits.append(max(0.0, -float(overdue_s)) + _MARGIN_S)

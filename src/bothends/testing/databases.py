@@ -128,9 +128,9 @@ class StageDatabase:
         finally:
             connection.rollback()
 
-    def next_retry_s(self, consumers: Sequence[int]) -> float | None:
+    def next_retry_s(self, consumers: Sequence[int], *, outages: bool = True) -> float | None:
         """Returns the seconds until the next retry of one of these consumers (by id) is due, or None if none waits."""
-        return self.run(seconds_to_next_retry(self.store, consumers))
+        return self.run(seconds_to_next_retry(self.store, consumers, outages=outages))
 
     def snapshot(self) -> Snapshot:
         return self.run(snapshot(self.store))

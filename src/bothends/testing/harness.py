@@ -151,10 +151,10 @@ class Harness:
     def settle(self) -> Self:
         """Publishes and handles events, and moves the clock to each retry, until no event and no retry waits.
 
-        Held keys, messages of newer versions and delayed events stay. Raises AssertionError for a flow that does not end,
-        for a refused action of a handler, for an open write transaction of the test, and for a difference that
-        ``deliver_twice`` finds. Raises RuntimeError in a coroutine if handlers are coroutines too: use ``await
-        settle_async()`` there.
+        Held keys, messages of newer versions and delayed events stay, and so do messages whose system is still unavailable
+        after 30 tries. Raises AssertionError for a flow that does not end, for a refused action of a handler, for an open
+        write transaction of the test, and for a difference that ``deliver_twice`` finds. Raises RuntimeError in a coroutine
+        if handlers are coroutines too: use ``await settle_async()`` there.
         """
         stage = self._stage
         if any(intake.consumer.is_async for intake in stage.intakes):

@@ -26,6 +26,7 @@ from bothends.service import Consumer
 from bothends.stores.inbox_types import Lease
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import StageDatabase
+from bothends.testing.outages import SettlingOutageGate
 
 __all__ = ["TAKE_MAX", "Intake"]
 
@@ -89,6 +90,7 @@ class Intake:
         )
         self.number: int = registered.id
         database.run(inbox.wake_schema(self.number))
+        self.outages = SettlingOutageGate(sets_aside=obeys_limits)
         self.plan = ConsumerConfig(
             consumer=consumer,
             number=self.number,
@@ -98,6 +100,7 @@ class Intake:
             lease_s=LEASE_S,
             now=clock.now,
             random=lambda: 0.0,
+            outages=self.outages,
             gates=limit_gates(consumer) if obeys_limits else (),
         )
         self._waker = LineWaker(self.plan)
@@ -151,12 +154,14 @@ class Intake:
 
     def next_retry_s(self) -> float | None:
         """Returns the seconds until the next retry of this consumer is due, or None if none waits."""
-        waits_s = (self.database.next_retry_s([self.number]), self._wake_lines())
+        waits_s = (self.database.next_retry_s([self.number], outages=not self.outages.has_given_up), self._wake_lines())
         return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
 
     def _wake_lines(self) -> float | None:
         """Returns the seconds until the next key of a line is due, or None if none waits for a time."""
-        if not self.plan.gates:
+        if self.outages.is_active():
+            self.database.run(self.outages.refresh(self.plan))
+        if not any(gate.is_active() for gate in self.plan.gates):
             return None
         woken: Woken = self.database.run(self._waker.wake_all_lines())
         self.has_lines = woken.again_s is not None

@@ -17,7 +17,7 @@ __all__ = ["ROUNDS_MAX", "settling"]
 ROUNDS_MAX = 200
 """Largest number of rounds in one ``settle``. Each event that is caused by another, and each retry, takes one round."""
 _LIMITED_ROUNDS_MAX = 50_000
-"""So many more rounds are allowed while messages wait for a limit, which may let only one pass in each."""
+"""So many more rounds are allowed while messages wait for a limit or another system, which may let only one pass in each."""
 
 Work: TypeAlias = "tuple[Intake, Commands[None]]"
 Working: TypeAlias = Generator[Work, None, list[str]]
@@ -29,6 +29,8 @@ def settling(stage: Stage, *, deliver_twice: bool) -> Generator[Work, None, None
     """Yields work until no event and no retry waits. The caller must finish each piece before it asks for the next. Raises
     AssertionError."""
     stage.refuse_open_writers()
+    for intake in stage.intakes:
+        intake.outages.futile_runs = 0
     delivered: Delivered = []
     yield from _until_still(stage, delivered)
     if deliver_twice and delivered:
@@ -39,7 +41,7 @@ def _until_still(stage: Stage, delivered: Delivered) -> Generator[Work, None, No
     moved: list[str] = []
     rounds = {False: 0, True: 0}
     while rounds[False] < ROUNDS_MAX and rounds[True] < _LIMITED_ROUNDS_MAX:
-        rounds[any(intake.has_lines for intake in stage.intakes)] += 1
+        rounds[any(intake.has_lines or intake.outages.is_active() for intake in stage.intakes)] += 1
         moved = ["an outbox"] if stage.publish() else []
         for intake in stage.intakes:
             moved += yield from _deliver(intake, delivered)

@@ -251,6 +251,7 @@ class EffectsScope(HandlerScope):
             retains_doubt=bool(config.consumer.on_dead_handlers),
         )
         delivery.unknown = self._effects.unknown
+        delivery.calls = self._effects.calls
 
     def session(self) -> object:
         self._require_transaction("session")

@@ -21,7 +21,8 @@ from bothends.codecs import erased
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.core.effect_states import EffectMove, EffectState, next_move, pause_s
-from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, NotSent, Permanent, StoreUnavailable, Undecodable
+from bothends.core.unavailability import OnceCalls, is_not_sent
+from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
 from bothends.events import NotDone
 from bothends.handling.transactions.commands import Pause
 from bothends.stores.contract import EffectSteps
@@ -87,6 +88,7 @@ class Effects:
     retains_doubt: bool = False
     """Whether a repeated call that fails stays unknown, since the earlier one may have happened. ``on_dead`` relies on it."""
     _repeated_names: set[str] = field(default_factory=set)
+    calls: OnceCalls = field(default_factory=OnceCalls)
     _used_names: set[str] = field(default_factory=set)
     _running_names: set[str] = field(default_factory=set)
 
@@ -206,6 +208,7 @@ class Effects:
             with self.calling(effect):
                 return (yield partial(ask, key))
         except Exception as error:
+            self.calls.failed = effect.name
             yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
             raise
 
@@ -216,14 +219,18 @@ class Effects:
         try:
             value = yield partial(call, key)
             returned = True
+            self.calls.answered.add(effect.name)
             stored = _encode_result(codec, value, effect.name)
         except Permanent as error:
+            self.calls.answered.add(effect.name)
             yield from self._record_call_failed(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
             raise
-        except NotSent as error:
-            yield from self._record_call_failed(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
-            raise
-        except Exception as error:  # a timeout, a lost connection, a bug after the answer: the effect may have happened
+        except Exception as error:
+            self.calls.failed = effect.name
+            if is_not_sent(error):
+                yield from self._record_call_failed(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
+                raise
+            # A timeout, a lost connection, a bug after the answer: the effect may have happened.
             said = (_UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
             if effect.name in self.unknown:
                 self.unknown[effect.name] = _build_unknown_outcome_error(effect.name, key, said)

@@ -6,7 +6,6 @@ from which probes are taken first, and one for those that have failed.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
@@ -114,7 +113,7 @@ class OutageGate(Gate):
             return True
         if delivery is not first:
             return False
-        name = outage_rows.probe_name(delivery.queue)
+        name = outage_rows.digest_of(delivery.queue)
         if circuit.probe == name:
             return True
         if not _was_woken(delivery) or (
@@ -136,7 +135,7 @@ class OutageGate(Gate):
         if config.consumer.at_most_once or (found := find_unavailability(retry, error, delivery.hide)) is None:
             return None
         failed = FailedCall(
-            key=hashlib.sha256(ascii(tuple(delivery.ordering_key)).encode()).hexdigest()[:12],
+            key=outage_rows.digest_of(delivery.ordering_key),
             system=found.system,
             call="" if delivery.calls is None else delivery.calls.failed,
             retry_after_s=found.retry_after_s,

@@ -183,10 +183,12 @@ def count_parked(admin: AdminSteps, queue: Queue) -> Steps[int]:
 
 def lock_head(admin: AdminSteps, queue: Queue) -> Steps[Head | None]:
     """Inside. Locks the first message of a key, and returns it. None if no message waits."""
+    excused = f"case when reason in ('unavailable', 'waiting') and {admin.contains('history', 'outage')} then 1 else 0 end"
     found = yield admin.sql(
-        f"select position, id, source, attempts + crashes, dead_letter, hash from {{s}}.parked where {KEY} "
+        f"select position, id, source, attempts + crashes + {excused}, dead_letter, hash from {{s}}.parked where {KEY} "
         "order by position limit 1 {lock}",
         **queue._asdict(),
+        outage='"outage":',
     )
     return Head(*found.rows[0]) if found.rows else None
 

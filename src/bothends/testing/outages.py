@@ -1,0 +1,45 @@
+"""Lets ``settle`` end although a system stays unavailable."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from bothends.core.states import Outcome
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.gates import LineRoom
+from bothends.handling.transactions.outage_gate import OutageFailure, OutageGate
+from bothends.stores.steps import Steps
+
+__all__ = ["SettlingOutageGate"]
+
+_TRIES_MAX = 30
+
+
+class SettlingOutageGate(OutageGate):
+    """Counts the runs in a row that have cost no attempt and brought nothing. All time that a test lets pass counts as time in
+    which messages were tried."""
+
+    def __init__(self, *, sets_aside: bool) -> None:
+        super().__init__(untried_max_s=math.inf, sets_aside=sets_aside)
+        self.futile_runs = 0
+
+    @property
+    def has_given_up(self) -> bool:
+        """Whether messages that wait for a system are left until the next ``settle``."""
+        return self.futile_runs >= _TRIES_MAX
+
+    def note_failure(self, config: ConsumerConfig, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+        failure = yield from super().note_failure(config, delivery, error)
+        if failure is not None:
+            self.futile_runs = self.futile_runs + 1 if failure.is_excused else 0
+        return failure
+
+    def note_successes(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Steps[None]:
+        if any(delivery.outcome is Outcome.PROCESSED for delivery in part):
+            self.futile_runs = 0
+        return super().note_successes(config, part)
+
+    def find_room(self, config: ConsumerConfig, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+        return {} if self.has_given_up else (yield from super().find_room(config, lines))

@@ -1,0 +1,57 @@
+"""What operators are told while a handler waits for another system."""
+
+import time
+from contextlib import closing
+from types import SimpleNamespace
+
+from bothends import Service
+from bothends.admin import metrics, outages, status
+from bothends.admin.console import Console
+from bothends.admin.health import findings
+from bothends.app import of
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Outgoing, QueueState
+from bothends.core.circuit import Circuit, CircuitState
+from bothends.core.retention import Window
+from bothends.stores import outage_rows
+from bothends.wiring import status_hooks
+from tests.waiting import HANG_S
+
+
+def add_outage(shelf, state, age_s):
+    number = shelf.consumer()
+    now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
+    circuit = Circuit(1, now_s - age_s, now_s + 20, state, system="stripe", keys=("k",))
+    shelf.sql("delete from {s}.outages")
+    shelf.run(outage_rows.write(shelf.admin, number, "order.placed", circuit, None))
+
+
+def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp_path, monkeypatch):
+    def kinds_after(hours):
+        monkeypatch.setattr("bothends.admin.lag.time", SimpleNamespace(time=lambda: time.time() + hours * 3600))
+        return [one.kind for one in findings(status.read(console, None, status_hooks()), status_hooks())]
+
+    url = f"embedded:///{tmp_path}/log.db"
+    add_outage(shelf, CircuitState.CLOSED, 0)
+    shelf.sql("update {s}.consumers set started_at = {ago:day_s}, seen_at = {in:day_s}", day_s=86_400)
+    service = Service("inventory", database=shelf.store.url, broker=url)
+    with closing(open_broker(url)) as broker, closing(Console(of(service))) as console:
+        monkeypatch.setattr(type(broker), "window", lambda broker, topic: Window(topic, 86_400))
+        broker.create_topic("orders.events", 1)
+        publisher = broker.publisher("test")
+        publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])
+        publisher.close(HANG_S)
+        assert kinds_after(0) == []
+        add_outage(shelf, CircuitState.CLOSED, 61)
+        assert kinds_after(0) == ["system_unavailable"]
+        add_outage(shelf, CircuitState.OPEN, 600)
+        assert kinds_after(11) == ["system_unavailable"], "it is no stall"
+        assert kinds_after(13) == ["backlog_old", "system_unavailable"]
+        gauges = metrics.gauges(console, status.read(console, None, status_hooks()), status_hooks())
+        assert gauges["outage_age_seconds", "inventory.stock", "order.placed", "stripe"][0] >= 600
+
+
+def test_a_queue_that_tells_no_age_is_as_old_as_the_outage():
+    consumer = {"outages": [{"state": "probing", "age_s": 500.0}, {"state": "retrying", "age_s": 900.0}]}
+    queues = [QueueState("q", True, 7), QueueState("q", True, None), QueueState("q", True, 0), QueueState("q", True, 7, 30.0)]
+    assert [outages.backlog_age_s(consumer, queue) for queue in queues] == [500.0, 500.0, None, 30.0]

@@ -1,0 +1,72 @@
+"""The test kit and the explorer end although a system stays unavailable."""
+
+from dataclasses import dataclass
+from datetime import timedelta
+
+import pytest
+
+from bothends import Retry, RetryAfter, Service, Unavailable, event
+from bothends.explorer import explore
+from bothends.testing import Harness
+
+
+@event("parcel.packed", key="parcel", topic="parcels")
+@dataclass(frozen=True)
+class Packed:
+    parcel: str
+
+
+def shipping(handler):
+    service = Service("shipping")
+    service.consumer("labels", retry=Retry(attempts=2)).handle(Packed)(handler)
+    return service
+
+
+def add(harness, service, parcels):
+    with harness.session() as session, session.begin():
+        for parcel in parcels:
+            service.outbox.add(session, Packed(parcel))
+
+
+@pytest.mark.parametrize("count", [1, 150])
+def test_settle_leaves_messages_waiting_and_a_later_one_handles_them(count):
+    calls = []
+    is_down = [True]
+
+    async def label(packed):
+        calls.append(packed.parcel)
+        if is_down[0]:
+            raise Unavailable("carrier")
+
+    service = shipping(label)
+    with Harness(service) as harness:
+        add(harness, service, map(str, range(count)))
+        assert (harness.settle().dead, len(calls)) == ([], 30)
+        is_down[0] = False
+        calls.clear()
+        assert (harness.settle().dead, sorted(map(int, calls))) == ([], list(range(count)))
+
+
+def test_other_retries_still_happen_and_a_day_ends_the_wait():
+    done = []
+
+    def label(packed, ctx):
+        if packed.parcel == "down":
+            raise Unavailable("carrier")
+        done.append(ctx.attempt)
+        raise RetryAfter(7_200)
+
+    service = shipping(label)
+    with Harness(service) as harness:
+        add(harness, service, ["down", "later"])
+        assert ([one.reason for one in harness.settle().dead], done) == (["transient"], [1, 2])
+        assert [one.reason for one in harness.advance(timedelta(days=1)).settle().dead] == ["transient", "unavailable"]
+
+
+def test_the_explorer_names_a_system_that_never_answers():
+    def label(packed):
+        raise Unavailable("carrier")
+
+    report = explore(shipping(label), [Packed("1")], budget=3)
+    assert report.findings == ()
+    assert "'parcel.packed' ends as a dead letter" in str(report)

@@ -1,0 +1,261 @@
+"""Another system's outage costs no attempt: the circuit of a handler, on real tables, driven by hand."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from bothends import NOT_DONE, NotSent, Retry, Unavailable
+from bothends.admin import consumers, health, keys, status
+from bothends.core.circuit import TRIP_KEYS
+from bothends.core.times import rfc3339
+from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.line_waker import LineWaker
+from bothends.handling.transactions.outage_gate import OutageGate
+from bothends.repairs.audit import Actor
+from tests.worker.conftest import LEASE_S, Booked, Desk
+
+
+class Shop:
+    """A consumer whose handler calls a provider, and a clock that the test moves."""
+
+    def __init__(self, desk: Desk, handler=None, **options):
+        self.desk = desk
+        self.is_down = True
+        self.poisoned = set()
+        self.calls = []
+        self.now_s = 0.0
+        desk.declare(handler or self.handle, **{"retry": Retry(attempts=1)} | options)
+        self.restart()
+
+    def restart(self):
+        """Becomes a worker that knows only what the database has."""
+        self.config = replace(self.desk.config, now=lambda: rfc3339(self.now_s), outages=OutageGate())
+        self.desk.run(self.config.outages.refresh(self.config))
+
+    def call(self, name, **how):
+        self.calls.append(name)
+        if self.is_down or name in self.poisoned:
+            raise Unavailable("stripe", **how)
+        return name
+
+    def handle(self, event, ctx):
+        self.call(ctx.message.id)
+        self.desk.note(ctx)
+
+    def deliver(self, *ids, **record):
+        """The key of ``a1`` is ``a``."""
+        with closing(self.desk.runner(self.config)) as runner:
+            return self.desk.deliver(*(self.desk.record(id, id[0], **record) for id in ids), runner=runner)
+
+    def lease(self):
+        desk = self.desk
+        desk.run(self.config.outages.refresh(self.config))
+        desk.run(LineWaker(self.config).wake_next_lines())
+        return desk.run(desk.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100))
+
+    def wait(self, seconds, times=1):
+        with closing(self.desk.runner(self.config)) as runner:
+            for _ in range(times):
+                self.now_s += seconds
+                self.desk.forward(seconds)
+                for lease in self.lease():
+                    runner.drive(KeyRetry(self.config, lease).commands())
+
+    def dead(self):
+        return self.desk.rows("message_id, reason, attempts", "dead_letters")
+
+    def status(self):
+        [row] = self.desk.run(status.consumer_status(self.desk.store.admin, [self.config.number]))
+        return row
+
+    def operate(self, steps):
+        self.desk.connection.begin()
+        answer = self.desk.run(steps)
+        self.desk.connection.commit()
+        return answer
+
+
+def test_an_outage_costs_no_attempt_and_few_calls_and_then_all_run_in_order(desk, caplog):
+    caplog.set_level(logging.INFO)
+    shop = Shop(desk)
+    ids = [key + number for number in "12" for key in "abcdefghij"]
+    assert set(shop.deliver(*ids)) == {"parked"}
+    assert shop.calls == ids[:TRIP_KEYS]
+    shop.restart()
+    shop.wait(30, times=8)
+    assert shop.calls[TRIP_KEYS:] == ["f1", "g1", "h1", "i1", "j1", "a1", "b1", "c1"], "one at a time, untried keys first"
+    [finding] = [one for one in health.of_consumer(shop.status()) if one.kind == "system_unavailable"]
+    assert "order.placed has waited" in finding.what
+    assert finding.since_s >= 240
+    shop.is_down = False
+    done = []
+    for seconds in (30, 1, 1, 1, 1):
+        shop.wait(seconds)
+        done.append(len(desk.effects()))
+    assert done[:3] == [2, 6, 14], "one key, then two, then four"
+    shop.wait(30, times=6)
+    assert sorted(desk.effects(), key=lambda id: id[0]) == sorted(ids)
+    assert {attempt for _, attempt in desk.attempts()} == {1}
+    assert (shop.dead(), desk.rows("handler", "outages"), shop.config.outages.is_active()) == ([], [], False)
+    assert [caplog.text.count(event) for event in ("system_unavailable", "system_wait_ended")] == [1, 1]
+
+
+def test_a_poisoned_message_spends_an_attempt_for_each_success_after_its_failure(desk):
+    shop = Shop(desk, retry=Retry(attempts=2))
+    shop.is_down = False
+    shop.poisoned = {"a1"}
+    shop.deliver("b1", "a1")
+    shop.wait(30, times=2)
+    assert desk.rows("attempts", "parked") == [(0,)]
+    assert shop.deliver("b1") == ["duplicate"]
+    shop.wait(30)
+    assert desk.rows("attempts", "parked") == [(0,)]
+    assert shop.deliver("b2") == ["processed"]
+    shop.wait(30, times=3)
+    assert desk.rows("attempts", "parked") == [(1,)]
+    shop.deliver("b3")
+    shop.wait(30)
+    assert shop.dead() == [("a1", "unavailable", 2)]
+
+
+def test_the_success_of_another_handler_proves_nothing(desk):
+    shop = Shop(desk)
+    desk.consumer.handle(Booked)(lambda event: None)
+    for ids in ("a", "bcdefg"):
+        shop.deliver(*ids)
+        assert shop.deliver(f"z{ids}", type="order.booked", version=1) == ["processed"]
+        shop.wait(30)
+    assert (shop.dead(), [one["state"] for one in shop.status()["outages"]]) == ([], ["probing"])
+
+
+def test_a_lone_message_spends_attempts_after_a_day_in_which_it_was_tried(desk):
+    shop = Shop(desk)
+    shop.deliver("a1")
+    shop.wait(7 * 86_400)
+    shop.wait(3_600, times=22)
+    assert shop.dead() == []
+    shop.wait(3_600)
+    assert shop.dead() == [("a1", "unavailable", 1)]
+
+
+def test_retry_after_is_honoured_by_a_message_and_by_probes_until_an_operator_says_now(desk):
+    shop = Shop(desk, lambda event, ctx: shop.call(ctx.message.id, retry_after=600))
+    shop.deliver(*"abcdefg")
+    shop.wait(500)
+    assert shop.calls == list("abcde")
+    anna = Actor("anna", "")
+    assert shop.operate(consumers.set_paused(desk.store.admin, desk.consumer.name, False, anna))
+    shop.wait(1, times=2)
+    shop.operate(keys.retry(desk.store.admin, desk.consumer.name, b"c", anna))
+    shop.wait(1, times=2)
+    assert shop.calls == list("abcdefc")
+
+
+def test_poisoned_keys_in_a_row_do_not_stop_the_rest(desk):
+    shop = Shop(desk)
+    shop.is_down = False
+    shop.poisoned = set("abcdef")
+    shop.deliver(*"abcdef")
+    shop.wait(30, times=3)
+    shop.deliver("x")
+    shop.wait(30)
+    assert desk.effects() == ["x"]
+
+
+def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
+    shop = Shop(desk)
+    shop.deliver(*"abcdefg")
+    desk.forward(2)
+    retry = KeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"f"))
+    commands = retry.commands()
+    with closing(desk.runner(shop.config)) as runner:
+        runner.drive(command for command in ())  # connects
+        command = next(commands)
+        while not shop.config.outages.circuits["order.placed"].probe:
+            command = commands.send(runner.perform(command))
+    shop.restart()
+    shop.wait(LEASE_S / 4, times=2)
+    assert shop.calls == list("abcde")
+    shop.wait(LEASE_S, times=2)
+    assert {"f", "g"} <= set(shop.calls)
+
+
+def test_within_once_only_an_answer_to_that_call_is_a_success(desk):
+    def handle(event, ctx):
+        if event.order != "z":
+            ctx.once("charge", lambda key: shop.call(ctx.message.id, not_sent=True), result=str)
+
+    shop = Shop(desk, handle, effects=True)
+    shop.deliver("a1", "z1")
+    shop.wait(30)
+    assert (shop.dead(), desk.rows("state", "effects")) == ([], [("not_sent",)])
+    shop.is_down = False
+    shop.poisoned = {"a1"}
+    shop.deliver("b1")
+    shop.wait(30)
+    assert shop.dead() == [("a1", "unavailable", 1)]
+
+
+def test_a_listed_error_is_seen_through_not_sent_and_in_a_look_up(desk):
+    errors = [TimeoutError(), ConnectionError(), None, NotSent(), None]
+    errors[3].__cause__ = ConnectionRefusedError()
+
+    def ask(answer):
+        if (error := errors.pop(0)) is not None:
+            raise error
+        return answer
+
+    def handle(event, ctx):
+        ctx.once("charge", lambda key: ask("receipt"), result=str, if_unknown=lambda key: ask(NOT_DONE))
+        ctx.begin()
+        desk.note(ctx)
+
+    shop = Shop(desk, handle, effects=True, retry=Retry(attempts=1, unavailable=[OSError]))
+    shop.deliver("a1")
+    shop.wait(30, times=3)
+    assert (desk.attempts(), errors) == ([("a1", 1)], [])
+
+
+def test_an_unknown_outcome_reaches_a_person_and_makes_probes_rare(desk):
+    shop = Shop(desk, lambda event, ctx: ctx.once("charge", lambda key: shop.call(key), result=str), effects=True)
+    for id in "abcdefghijklmnop":
+        shop.deliver(id)
+    shop.wait(31, times=19)
+    assert [reason for _, reason, _ in shop.dead()] == ["outcome_unknown"] * (TRIP_KEYS + 4)
+
+
+def test_at_most_once_runs_nothing_twice_and_parks_nothing(desk):
+    shop = Shop(desk, at_most_once=True, retry=Retry())
+    assert [shop.deliver(id) for id in "abcdefg"] == [["dead"]] * 7
+    assert shop.calls == list("abcdefg")
+
+
+def test_a_batch_handler_trips_its_circuit(desk):
+    shop = Shop(desk)
+    desk.declare_batch(lambda events, ctx: (shop.call(len(events)), desk.note_all(ctx)), retry=Retry(attempts=1))
+    shop.restart()
+    shop.deliver(*"abcdefghij")
+    assert shop.calls == [10, 1, 1, 1, 1, 1]
+    shop.is_down = False
+    shop.wait(30, times=5)
+    assert sorted(desk.effects()) == list("abcdefghij")
+
+
+@pytest.mark.parametrize("removed", ["handler", "messages"])
+def test_an_outage_ends_when_nothing_waits_for_it_any_more(desk, removed):
+    shop = Shop(desk)
+    shop.deliver(*"abcdef")
+    if removed == "handler":
+        desk.declare(lambda event: None, event=Booked)
+        shop.restart()
+        assert not shop.config.outages.pausing_lines()
+    else:
+        shop.wait(30)
+        for key in "abcdef":
+            shop.operate(keys.skip(desk.store.admin, desk.consumer.name, key.encode(), Actor("anna", "")))
+    shop.wait(61, times=3)
+    assert (len(shop.dead()), shop.status()["outages"]) == (6, [])

@@ -1,0 +1,45 @@
+"""Workers share the circuit of a handler, stop fetching during a long outage, and go on by themselves."""
+
+from __future__ import annotations
+
+import uuid
+from contextlib import closing
+
+from bothends import Retry, Unavailable
+from bothends.brokers.memory import MemoryBroker
+from bothends.worker import line_duties
+from tests.waiting import until, until_none_left
+from tests.worker.conftest import TOPIC, Desk
+from tests.worker.looking import assigned, paused
+from tests.worker.working import fast_time, lag, publish, working
+
+
+@fast_time
+def test_all_workers_stop_fetching_and_then_each_message_runs_once(sqlite_store, monkeypatch):
+    is_down = [True]
+    refused = []
+
+    def handler(event, ctx):
+        if is_down[0]:
+            refused.append(ctx.message.id)
+            raise Unavailable("stripe")
+        desk.note(ctx)
+
+    def have_paused():
+        return all(assigned(worker) == paused(worker) != set() for worker in (one, other))
+
+    monkeypatch.setattr(line_duties, "PAUSING_KEYS", 20)
+    with closing(Desk(sqlite_store)) as desk, closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 2)
+        desk.declare(handler, retry=Retry(attempts=1), concurrency=1)
+        with working(desk, broker) as one, working(desk, broker) as other:
+            publish(broker, desk, [(str(n), f"k{n % 40}") for n in range(60)])
+            until(have_paused)
+            publish(broker, desk, [(str(n), f"k{n % 40}") for n in range(60, 80)])
+            probed = len(refused)
+            until(lambda: len(refused) >= probed + 2)
+            assert lag(desk, broker) >= 20
+            is_down[0] = False
+            until_none_left(lambda: 80 - len(desk.effects()))
+        assert len(refused) < 15
+        assert sorted(map(int, desk.effects()), key=lambda n: n % 40) == sorted(range(80), key=lambda n: n % 40)
