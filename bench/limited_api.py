@@ -27,7 +27,7 @@ class Api(ThreadingTCPServer):
         self.accepted: list[float] = []
         self.refused = 0
         self.open: dict[socket.socket, int] = {}
-        """The session of each call's worker."""
+        """The process that has made each call."""
         self.most_open = 0
 
 
@@ -44,7 +44,7 @@ class _Call(BaseRequestHandler):
             api.refused += is_refused
             if not is_refused:
                 api.accepted.append(now_s)
-                api.open = {call: session for call, session in api.open.items() if not _is_closed(call, 0.0)}
+                api.open = {call: pid for call, pid in api.open.items() if not _is_closed(call, 0.0)}
                 api.open[self.request] = int(request.split()[1][1:])
                 api.most_open = max(api.most_open, len(api.open))
         while not is_refused and not _is_closed(self.request, api.answer_s) and api.hangs:

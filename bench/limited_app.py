@@ -33,7 +33,7 @@ def store(changed: Changed, ctx: Context[Any]) -> None:
 def call_and_store(changed: Changed, ctx: Context[Any]) -> None:
     api = HTTPConnection("127.0.0.1", int(os.environ["BENCH_API"]))
     try:
-        api.request("GET", f"/{os.getsid(0)}")
+        api.request("GET", f"/{os.getpid()}")
         if api.getresponse().status == HTTPStatus.TOO_MANY_REQUESTS:
             raise RetryAfter(1)
     finally:

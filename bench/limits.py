@@ -56,12 +56,13 @@ class Deployment:
         command = [sys.executable, "-m", "bothends", "work", "--app", "bench.limited_app"]
         for _ in range(count):
             self.workers.append(
-                subprocess.Popen(command, env=self._variables, cwd=Path(__file__).parents[1], start_new_session=True)
+                subprocess.Popen(command, env=self._variables, cwd=Path(__file__).parents[1])
             )
 
-    def kill(self, session: int) -> None:
-        worker = next(one for one in self.workers if one.pid == session)
-        for pid in _list_processes(session):
+    def kill(self, member: int) -> None:
+        """Kills the supervisor that has this process, and all its children."""
+        worker = next(one for one in self.workers if member in _list_processes(one.pid))
+        for pid in _list_processes(worker.pid):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         worker.wait()
@@ -116,13 +117,16 @@ class Deployment:
         return ticks / os.sysconf("SC_CLK_TCK")
 
 
-def _list_processes(session: int) -> dict[int, list[str]]:
-    found = {}
+def _list_processes(root: int) -> dict[int, list[str]]:
+    """Returns what the kernel says of a process and its descendants."""
+    stats = {}
     for path in Path("/proc").glob("[0-9]*/stat"):
         with suppress(FileNotFoundError, ProcessLookupError):
-            if int((stat := path.read_text().rpartition(")")[2].split())[3]) == session:
-                found[int(path.parent.name)] = stat
-    return found
+            stats[int(path.parent.name)] = path.read_text().rpartition(")")[2].split()
+    family = [root]
+    for parent in family:
+        family += [pid for pid, stat in stats.items() if int(stat[1]) == parent]
+    return {pid: stats.get(pid, []) for pid in family}
 
 
 @contextmanager

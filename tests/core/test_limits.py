@@ -87,3 +87,8 @@ def test_no_slot_is_given_out_far_ahead():
 
 def test_a_clock_that_was_set_back_stops_nothing():
     assert Counter(Rate(10, 1.0), math.inf, NOW + 30 * 86_400).find_ready_time(NOW) == NOW
+
+
+def test_a_free_slot_of_running_is_used_at_once():
+    counters = {API.counter: Counter(None, 1, NOW, paces=True)}
+    assert allot([Demand(1, [API]), Demand(2, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == NOW

@@ -92,8 +92,8 @@ def allot(
             break
         else:
             if found.start_s is None:
-                gathered_s = [_gather(counters[use.counter], now_s, len(demands) - number) for use in pacing]
-                found.start_s = max([*ready.values(), min([latest_s, *gathered_s]) if pacing else now_s])
+                gathered_s = _gather([counters[use.counter] for use in pacing], now_s, len(demands) - number)
+                found.start_s = max([*ready.values(), min(gathered_s, latest_s)])
             for use in uses:
                 counter = counters[use.counter]
                 found.slots[use.counter] = max(found.start_s, counter.find_next_slot(now_s))
@@ -102,11 +102,13 @@ def allot(
     return found
 
 
-def _gather(counter: Counter, now_s: float, wanted: int) -> float:
+def _gather(counters: Sequence[Counter], now_s: float, wanted: int) -> float:
     """Returns the time until which waiting for more slots loses none. So a high rate is served in batches."""
-    if counter.rate is None:
-        return math.inf
-    if (next_s := counter.find_next_slot(now_s)) <= now_s:
-        return now_s
-    more = min(wanted - 1, counter.rate.burst_s // counter.rate.spacing_s)
-    return min(next_s, next_s - counter.rate.burst_s + (more + 0.01) * counter.rate.spacing_s) if more else now_s
+    times_s = []
+    for counter in counters:
+        if (rate := counter.rate) is not None:
+            next_s = counter.find_next_slot(now_s)
+            more = min(wanted - 1, rate.burst_s // rate.spacing_s) if next_s > now_s else 0
+            # A hundredth of a slot makes up for rounding.
+            times_s.append(min(next_s, next_s - rate.burst_s + (more + 0.01) * rate.spacing_s) if more else now_s)
+    return min(times_s, default=now_s)
