@@ -44,5 +44,5 @@ def test_a_task_is_limited_by_an_argument_that_it_must_have(tmp_path):
         project.write("shop/tests.py", TESTS)
         project.manage("test", "shop")
         project.settings('limited["limit"] = Limit("tenant", rate="1/h", by="org")')
-        said = project.manage("check", status=1)
+        said = project.manage("check")
         assert "by='org', which is no parameter of shop.tasks.note" in said

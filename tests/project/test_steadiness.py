@@ -21,6 +21,7 @@ MAY_READ_THE_CLOCK = {
     "explorer/blind/proving_a.py",
     "explorer/blind/proving_b.py",  # they run without `waiting.py`, and detect hangs as it does
     "admin/test_stuck.py",
+    "worker/test_limits.py",
     "worker/test_suspects_exclusive.py",  # the clock is simulated
 }
 SKIPS = {"skip", "skipif", "xfail", "importorskip", "flaky"}

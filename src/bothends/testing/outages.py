@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 
 from bothends.core.states import Outcome
-from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.gates import LineRoom
 from bothends.handling.transactions.outage_gate import OutageFailure, OutageGate
@@ -30,16 +30,16 @@ class SettlingOutageGate(OutageGate):
         """Whether messages that wait for a system are left until the next ``settle``."""
         return self.futile_runs >= _TRIES_MAX
 
-    def note_failure(self, config: ConsumerConfig, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+    def note_failure(self, config: ConsumerView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
         failure = yield from super().note_failure(config, delivery, error)
         if failure is not None:
             self.futile_runs = self.futile_runs + 1 if failure.is_excused else 0
         return failure
 
-    def note_successes(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Steps[None]:
+    def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
         if any(delivery.outcome is Outcome.PROCESSED for delivery in part):
             self.futile_runs = 0
         return super().note_successes(config, part)
 
-    def find_room(self, config: ConsumerConfig, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
         return {} if self.has_given_up else (yield from super().find_room(config, lines))

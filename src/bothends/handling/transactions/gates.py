@@ -11,15 +11,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from bothends.handling.transactions.commands import Commands
+from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery, Waiting
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
-
-if TYPE_CHECKING:
-    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["Gate", "LineRoom", "Passage", "wait_behind"]
 
@@ -46,24 +44,24 @@ class Gate:
         """Guesses whether a new message will wait. Many of those fit into a batch, however slow their handler is."""
         return False
 
-    def set_aside(self, config: ConsumerConfig, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Sets ``waiting`` of those that must wait in any case. It gets all runnable messages that are left of a batch, so that
         they can be parked together."""
         yield from ()
 
-    def reserve(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+    def reserve(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         """Returns the first messages of ``part``, which the next transaction is to run or park. It may set ``waiting``, and
         may pause: no start marker is open."""
         yield from ()
         return part
 
-    def confirm(self, config: ConsumerConfig, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Returns the first messages of ``part`` that may still go on, now that their start marker is written. It may
         return none, and must not set ``waiting``."""
         yield from ()
         return part
 
-    def find_room(self, config: ConsumerConfig, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
         """Returns the room in these of its lines. Nothing is woken in a line that it leaves out."""
         yield from ()
         return {}
@@ -76,7 +74,7 @@ class Gate:
 class Passage:
     """Takes the messages of one transaction through the active gates, in the order of the gates."""
 
-    def __init__(self, config: ConsumerConfig, gates: Sequence[Gate]) -> None:
+    def __init__(self, config: ConsumerView, gates: Sequence[Gate]) -> None:
         self._config = config
         self._gates = gates
 

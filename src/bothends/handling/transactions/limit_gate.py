@@ -18,7 +18,7 @@ from bothends.core.limit_slots import AHEAD_MAX_S, Allotment, Counter, Demand, a
 from bothends.core.limits import LINE_PREFIX, STUCK_S, Bounds, Limit, Rate, Use, text_of_value
 from bothends.errors import Undecodable
 from bothends.handling.transactions.commands import Commands, Control, NotBegun, Pause, begin_with
-from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting
 from bothends.handling.transactions.gates import Gate, LineRoom
 from bothends.handling.transactions.line_waker import WOKEN_MAX
@@ -87,7 +87,7 @@ class LimitGate(Gate):
 
     # Before the start marker
 
-    def set_aside(self, config: ConsumerConfig, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Sets aside what would overtake keys in a line, and what will only be parked behind its own key."""
         inbox = config.store.inbox
         limited = [delivery for delivery in deliveries if self._find_uses(delivery)]
@@ -109,7 +109,7 @@ class LimitGate(Gate):
             if delivery.queue in blocked:
                 self._send_to_line(delivery, self._find_uses(delivery)[0])
 
-    def reserve(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+    def reserve(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         if not (uses := {use for delivery in part if delivery.is_runnable for use in self._find_uses(delivery)}):
             return part
         yield from self._read_bounds(config)
@@ -144,7 +144,7 @@ class LimitGate(Gate):
             yield from self._pause_until(config, allotment.start_s - taken.offset_s)
         return _cut_before(part, taken.asking[allotment.decided :])
 
-    def _separate_known_outcomes(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+    def _separate_known_outcomes(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         """Lets duplicates, and messages behind one that has just failed, take no slot. They get a transaction of their own, in
         which they count as waiting: if one must run after all, it is parked and asks again."""
         new = [one for one in part if one.is_runnable and one.stored is None]
@@ -171,7 +171,7 @@ class LimitGate(Gate):
 
     # After the start marker
 
-    def confirm(self, config: ConsumerConfig, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Takes the slots of ``running``, together with those of rates. Forfeits slots that are used too late."""
         limited = [delivery for delivery in part if delivery.is_runnable and delivery.uses]
         if not limited:
@@ -195,7 +195,7 @@ class LimitGate(Gate):
 
     # Lines
 
-    def find_room(self, config: ConsumerConfig, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
         """The line of a limit that this release does not declare has room for all."""
         rooms = dict.fromkeys(lines, LineRoom(WOKEN_MAX, _POLL_S))
         uses = {line: use for line in lines if (use := Use.of_line(line)).limit in self._declared}
@@ -220,7 +220,7 @@ class LimitGate(Gate):
 
     # Slots
 
-    def _look(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Commands[_Taken]:
+    def _look(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[_Taken]:
         """Returns what ``_take`` would give now, and takes nothing."""
         asking = [delivery for delivery in part if delivery.is_runnable]
         uses = {use for delivery in asking for use in self._find_uses(delivery)}
@@ -230,7 +230,7 @@ class LimitGate(Gate):
         return _Taken(asking, self._allot(asking, counters, slots.now_s, _MARKED_S), offset_s)
 
     def _take(
-        self, config: ConsumerConfig, part: Sequence[Delivery], pace_s: float, marker: int | None = None
+        self, config: ConsumerView, part: Sequence[Delivery], pace_s: float, marker: int | None = None
     ) -> Commands[_Taken]:
         """With a start marker nothing is refused, since that must be decided before it: the allotment ends there."""
         inbox = config.store.inbox
@@ -261,7 +261,7 @@ class LimitGate(Gate):
         demands = [Demand(delivery.queue, self._find_uses(delivery)) for delivery in asking]
         return allot(demands, counters, now_s, pace_s=pace_s, grace_s=_GRACE_S if is_woken else 0.0)
 
-    def _read_counters(self, config: ConsumerConfig, uses: Collection[Use], slots: Slots) -> Steps[dict[str, Counter]]:
+    def _read_counters(self, config: ConsumerView, uses: Collection[Use], slots: Slots) -> Steps[dict[str, Counter]]:
         bounds = self._bounds
         has_running = any(bounds[use.limit].running for use in uses)
         running = (yield from config.store.inbox.count_running()) if has_running else Tally[str]()
@@ -281,14 +281,14 @@ class LimitGate(Gate):
     def _find_late_s(self, uses: Collection[Use]) -> float:
         return min((rate.late_s for use in uses if (rate := self._rates.get(use.limit)) is not None), default=math.inf)
 
-    def _pause_until(self, config: ConsumerConfig, until_s: float) -> Commands[None]:
+    def _pause_until(self, config: ConsumerView, until_s: float) -> Commands[None]:
         """Raises NotBegun as soon as the worker stops or loses the messages."""
         while self._is_stopping is not None and (left_s := until_s - config.batch_sizer.clock()) > 0:
             if self._is_stopping() or not (yield Control.FENCE):
                 raise NotBegun
             yield Pause(min(left_s, _PAUSE_MAX_S))
 
-    def _read_bounds(self, config: ConsumerConfig) -> Steps[None]:
+    def _read_bounds(self, config: ConsumerView) -> Steps[None]:
         now_s = config.batch_sizer.clock()
         if now_s >= self._read_bounds_at or not self._may_pause:
             overrides = yield from read_overrides(config.store.admin)
@@ -296,7 +296,7 @@ class LimitGate(Gate):
             self._rates = {name: Rate.parse(bounds.rate) for name, bounds in self._bounds.items() if bounds.rate is not None}
             self._read_bounds_at = now_s + _OVERRIDES_S
 
-    def _sweep_if_due(self, config: ConsumerConfig) -> Steps[None]:
+    def _sweep_if_due(self, config: ConsumerView) -> Steps[None]:
         now_s = config.batch_sizer.clock()
         if now_s >= self._sweep_at or self._unswept >= _SWEEP_SLOTS:
             self._sweep_at = now_s + _SWEEP_S

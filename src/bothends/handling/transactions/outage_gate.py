@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from bothends.core import circuit as rules
 from bothends.core.circuit import Circuit, CircuitState, FailedCall
@@ -19,6 +19,7 @@ from bothends.core.states import KeyState, Outcome
 from bothends.core.unavailability import PATIENCE_S, Wait, as_outage, find_unavailability, has_met_outage, wait_in
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.commands import Commands
+from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery, Waiting
 from bothends.handling.transactions.gates import Gate, LineRoom
 from bothends.handling.transactions.replies import EXPIRED
@@ -26,9 +27,6 @@ from bothends.stores import outage_rows
 from bothends.stores.outage_rows import Circuits
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
-
-if TYPE_CHECKING:
-    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["OutageFailure", "OutageGate"]
 
@@ -88,7 +86,7 @@ class OutageGate(Gate):
         circuit = self.circuits.get(message_name(delivery.message))
         return circuit is not None and circuit.is_tripped
 
-    def set_aside(self, config: ConsumerConfig, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
         if config.consumer.at_most_once:  # a parked message runs again after a crash
             return
         if deliveries[0].stored is not None or any(map(self.expects_wait, deliveries)):
@@ -107,7 +105,7 @@ class OutageGate(Gate):
                     last=is_tried and not _was_woken(delivery),
                 )
 
-    def _may_pass(self, config: ConsumerConfig, delivery: Delivery, circuit: Circuit, first: Delivery) -> Steps[bool]:
+    def _may_pass(self, config: ConsumerView, delivery: Delivery, circuit: Circuit, first: Delivery) -> Steps[bool]:
         """Returns whether a parked message may run although its circuit has tripped. It may become the probe."""
         if circuit.state is CircuitState.RESUMING:
             return True
@@ -129,7 +127,7 @@ class OutageGate(Gate):
 
     # After a transaction
 
-    def note_failure(self, config: ConsumerConfig, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+    def note_failure(self, config: ConsumerView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
         """Alone, after the failed run of one message. Returns None unless it has found another system unavailable."""
         retry = config.retry_of(delivery.handler)
         if config.consumer.at_most_once or (found := find_unavailability(retry, error, delivery.hide)) is None:
@@ -166,7 +164,7 @@ class OutageGate(Gate):
             excused_delay_s if is_excused(before) else charged_delay_s,
         )
 
-    def note_successes(self, config: ConsumerConfig, part: Sequence[Delivery]) -> Steps[None]:
+    def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
         """Alone. Tells each circuit if a run of this transaction has shown its system to work, and that is news."""
         for delivery in part:
             handler = message_name(delivery.message)
@@ -175,7 +173,7 @@ class OutageGate(Gate):
                 yield from _as_bookkeeping(self._note_success(config, handler, circuit, delivery.circuit))
             delivery.calls = None
 
-    def _note_success(self, config: ConsumerConfig, handler: str, known: Circuit, seen: Circuit | None) -> Steps[None]:
+    def _note_success(self, config: ConsumerView, handler: str, known: Circuit, seen: Circuit | None) -> Steps[None]:
         def succeed(present: Circuit, now_s: float) -> Circuit:
             return rules.after_success(present, seen, now_s) if present.call == known.call else present
 
@@ -184,7 +182,7 @@ class OutageGate(Gate):
 
     # Regular work
 
-    def refresh(self, config: ConsumerConfig) -> Steps[None]:
+    def refresh(self, config: ConsumerView) -> Steps[None]:
         """Alone. Reads the circuits. Closes those for which nothing waits, and deletes them some time later."""
         found = yield from self._read_circuits(config)
         ending = {
@@ -205,7 +203,7 @@ class OutageGate(Gate):
             elif not (yield from outage_rows.is_probe_running(config.store.admin, config.number, circuit.probe)):
                 yield from self._write_circuit(config, found, handler, circuit.closed(found.now_s))
 
-    def find_room(self, config: ConsumerConfig, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
         found = yield from self._read_circuits(config)
         rooms = dict.fromkeys(lines, _ALL)
         for handler, circuit in found.by_handler.items():
@@ -215,7 +213,7 @@ class OutageGate(Gate):
                 rooms[own[0]] = LineRoom((yield from self._count_keys_to_wake(config, found, handler)), again_s)
         return rooms
 
-    def _count_keys_to_wake(self, config: ConsumerConfig, found: Circuits, handler: str) -> Steps[int]:
+    def _count_keys_to_wake(self, config: ConsumerView, found: Circuits, handler: str) -> Steps[int]:
         """Returns one for a probe that is due. The keys of a step are woken by the worker that has stored it."""
         circuit = found.by_handler[handler]
         if not circuit.is_due(found.now_s):
@@ -234,12 +232,12 @@ class OutageGate(Gate):
 
     # The table
 
-    def _read_circuits(self, config: ConsumerConfig) -> Steps[Circuits]:
+    def _read_circuits(self, config: ConsumerView) -> Steps[Circuits]:
         found = yield from outage_rows.read(config.store.admin, config.number)
         self._remember_circuits(config, found.by_handler)
         return found
 
-    def _remember_circuits(self, config: ConsumerConfig, circuits: Mapping[str, Circuit]) -> None:
+    def _remember_circuits(self, config: ConsumerView, circuits: Mapping[str, Circuit]) -> None:
         """The lines of a handler that a release has removed pause nothing, since no new message joins them."""
         handlers = config.consumer.handlers
         self.circuits = circuits
@@ -251,7 +249,7 @@ class OutageGate(Gate):
         ]
 
     def _change_circuit(
-        self, config: ConsumerConfig, handler: str, decide: Callable[[Circuit, float], Circuit]
+        self, config: ConsumerView, handler: str, decide: Callable[[Circuit, float], Circuit]
     ) -> Steps[_Change]:
         """Stores what ``decide`` makes of the present circuit and the time."""
         for _ in range(_TRIES_MAX):
@@ -262,7 +260,7 @@ class OutageGate(Gate):
                 return _Change(before, after)
         return _Change(before, before)
 
-    def _write_circuit(self, config: ConsumerConfig, found: Circuits, handler: str, circuit: Circuit) -> Steps[bool]:
+    def _write_circuit(self, config: ConsumerView, found: Circuits, handler: str, circuit: Circuit) -> Steps[bool]:
         """Returns False if the circuit has changed since it was ``found``. So one worker logs each change."""
         if not (yield from outage_rows.write(config.store.admin, config.number, handler, circuit, found.versions.get(handler))):
             return False

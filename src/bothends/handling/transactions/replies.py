@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -14,15 +14,13 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.requests import DEADLINE, REPLY_TO, WAITING, Failed, Reply, failure
 from bothends.core.states import InboxState, Outcome
 from bothends.events import describe
+from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer, Handler
 from bothends.stores.replies import read_failure, read_state, record_deadline, store_reply
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
-
-if TYPE_CHECKING:
-    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["EXPIRED", "ReplyRow", "expire", "expire_unless_begun", "send_replies", "store_replies", "waiting_commands"]
 
@@ -38,7 +36,7 @@ class ReplyRow(OutboxRow, frozen=True):
     request's."""
 
 
-def store_replies(config: ConsumerConfig, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:
+def store_replies(config: ConsumerView, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:
     """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
     for row in rows:
         if isinstance(row, ReplyRow):
@@ -48,7 +46,7 @@ def store_replies(config: ConsumerConfig, rows: Sequence[OutboxRow]) -> Steps[li
 
 
 def send_replies(
-    config: ConsumerConfig,
+    config: ConsumerView,
     outcomes: Sequence[tuple[Delivery, Outcome]],
     letters: Mapping[Delivery, StoredMessage],
 ) -> Steps[None]:
@@ -81,7 +79,7 @@ def _build_failure_reply(reason: str, error: str) -> Reply:
     )
 
 
-def _read_stored_reply(config: ConsumerConfig, delivery: Delivery) -> Steps[Reply | None]:
+def _read_stored_reply(config: ConsumerView, delivery: Delivery) -> Steps[Reply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
     admin = config.store.admin
     found = yield from read_state(admin, config.number, delivery.name)
@@ -116,7 +114,7 @@ EXPIRED = Handler(
 )
 
 
-def expire(config: ConsumerConfig, part: Sequence[Delivery]) -> None:
+def expire(config: ConsumerView, part: Sequence[Delivery]) -> None:
     """Gives requests whose deadline has passed a handler that only says so, unless their own has ``effects=True``."""
     for delivery in part:
         if not delivery.effects and _has_deadline(delivery) and _is_past_deadline(config, delivery):
@@ -124,7 +122,7 @@ def expire(config: ConsumerConfig, part: Sequence[Delivery]) -> None:
             delivery.event = None
 
 
-def expire_unless_begun(config: ConsumerConfig, delivery: Delivery) -> Steps[bool]:
+def expire_unless_begun(config: ConsumerView, delivery: Delivery) -> Steps[bool]:
     """Alone. Expires a request before a run with ``effects=True``, and returns whether it has expired. No rollback undoes
     such a run, so the first verdict is stored among the outside calls, and binds all later runs and all workers."""
     if not _has_deadline(delivery):
@@ -140,7 +138,7 @@ def _has_deadline(delivery: Delivery) -> bool:
     return delivery.handler is not None and delivery.handler.event.command and DEADLINE in dict(delivery.record.headers)
 
 
-def _is_past_deadline(config: ConsumerConfig, delivery: Delivery) -> bool:
+def _is_past_deadline(config: ConsumerView, delivery: Delivery) -> bool:
     return is_over(dict(delivery.record.headers), config.now())
 
 

@@ -1,0 +1,34 @@
+"""Declares what gates and replies read of a ``ConsumerConfig``. They cannot import it, since it has the gates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from bothends.core.retry import Retry
+from bothends.handling.transactions.batch_sizer import BatchSizer
+from bothends.service import Consumer, Handler
+from bothends.stores import Store
+from bothends.stores.contract import OutboxSteps
+
+__all__ = ["ConsumerView"]
+
+
+class ConsumerView(Protocol):
+    @property
+    def consumer(self) -> Consumer: ...
+    @property
+    def number(self) -> int: ...
+    @property
+    def prefix(self) -> str: ...
+    @property
+    def store(self) -> Store: ...
+    @property
+    def outbox(self) -> OutboxSteps: ...
+    @property
+    def batch_sizer(self) -> BatchSizer: ...
+    @property
+    def now(self) -> Callable[[], str]: ...
+    @property
+    def random(self) -> Callable[[], float]: ...
+    def retry_of(self, handler: Handler | None) -> Retry: ...
