@@ -5,7 +5,7 @@ from dataclasses import dataclass, make_dataclass, replace
 from datetime import datetime, timedelta
 from types import ModuleType
 
-from bothends import ForeignJson, Limit, Permanent, Retry, Service, event
+from bothends import ForeignJson, Limit, Permanent, Retry, Service, Unavailable, event
 from tests.histories.clock import DAY_S, HOUR_S
 
 MODULE = "histories_application"
@@ -137,3 +137,8 @@ def _rejection(consumer):
 
 FOR_GOOD, FOR_NOW = Permanent, TimeoutError
 """The values of ``failures``: a dead letter at once, or a retry in an hour."""
+
+
+def unavailable(text):
+    """Another value of ``failures``: a system is down, and is to be asked again in an hour."""
+    return Unavailable(text, retry_after=HOUR_S)

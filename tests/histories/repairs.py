@@ -11,6 +11,7 @@ from tests.histories.ledger import effects_of
 
 _ROUNDS_MAX = 6
 _TRIES_MAX = 3
+_RESUMING_SETTLES = 5
 _PRINTED = re.compile(r"`bothends ((?:outbox resend|consumers (?:resume|reset|forget)|topics (?:create|recover))[^`]*)`")
 _NAMED_IN_AN_ERROR = re.compile(r"Go on with: bothends (consumers reset CONSUMER --topic \S+ --partition \d+ --to \d+)")
 
@@ -23,6 +24,8 @@ def repair(world):
         mend_causes(world)
     tries = Counter()
     for _ in range(_ROUNDS_MAX):
+        if world.has_had_outage:
+            _let_resume(world)
         look = oracle.Look(world, world.let_compare())
         if not _printed(world, look, tries) and look.has_silent_source() and look.hidden():
             world.settle(SILENT_S)
@@ -34,6 +37,14 @@ def repair(world):
         if not _follow(world, printed, tries) and not has_redriven:
             break
     return look
+
+
+def _let_resume(world):
+    """After an outage, keys go on step by step, which takes longer than one ``settle``."""
+    for _ in range(_RESUMING_SETTLES):
+        world.settle()
+        if all(key["state"] != "waiting" for key in world.read("keys", "list")):
+            return
 
 
 def _printed(world, look, tries):
@@ -74,7 +85,7 @@ def mend_causes(world):
     """Lets failing events succeed from now on, and tries those at once that wait for a retry."""
     world.failures.clear()
     for key in world.read("keys", "list"):
-        if key["state"] == "parked":
+        if key["state"] in ("parked", "waiting"):
             world.change("keys", "retry", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])
 
 

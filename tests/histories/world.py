@@ -29,6 +29,7 @@ class World:
         self.ledger = Ledger()
         self.release = Release()
         self.failures = {}
+        self.has_had_outage = False
         self.relay = self.workers = self.backup = None
         self.paused = set()
         """First names of consumers."""
@@ -96,7 +97,7 @@ class World:
     def effects(self):
         return Counter(map(tuple, self.sql("stock", "select label, handler from effects")))
 
-    def traffic(self, *, delay_s=0, failure=None):
+    def traffic(self, *, delay_s=0, failure=None, keys=KEYS):
         """Commits one event of each type."""
         with closing(open_store(self.ground.urls["shop"]).connect()) as connection:
             connection.begin()
@@ -105,7 +106,7 @@ class World:
                 label = f"{type_}-{number}"
                 delay = timedelta(seconds=delay_s) if delay_s else None
                 connection.execute(Sql(f"insert into orders values ('{label}')"))
-                happened = CLASS_OF[type_](KEYS[number % len(KEYS)], label)
+                happened = CLASS_OF[type_](keys[number % len(keys)], label)
                 id = self._code.shop.outbox.add(connection.driver, happened, delay=delay)
                 self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s, happened.key)
                 if failure is not None:

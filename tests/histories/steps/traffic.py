@@ -5,10 +5,11 @@ import time
 from contextlib import closing
 from datetime import timedelta
 
+from bothends.core.circuit import TRIP_KEYS
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
 from tests.histories import repairs
-from tests.histories.application import CLASS_OF, FOR_GOOD, FOR_NOW, INBOX_KEEP_S, MODULE
+from tests.histories.application import CLASS_OF, FOR_GOOD, FOR_NOW, INBOX_KEEP_S, MODULE, unavailable
 from tests.histories.clock import HOUR_S
 from tests.histories.ledger import Event
 from tests.histories.steps.step import require, step
@@ -52,6 +53,14 @@ def redrive_too_early(world):
 def retried_events(world):
     """They are retried each hour, and later events of their keys are parked behind them."""
     world.traffic(failure=FOR_NOW)
+
+
+@step
+def provider_down(world):
+    """Enough keys find another system unavailable to trip the circuits of their handlers, whose later events are set aside."""
+    world.has_had_outage = True
+    for number in range(TRIP_KEYS):
+        world.traffic(failure=unavailable, keys=[f"key-{number}"])
 
 
 @step
