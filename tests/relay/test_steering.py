@@ -5,7 +5,7 @@ Time passes by a change of the due times. ``let_time_pass`` changes them whereve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
 
 import pytest
@@ -17,8 +17,10 @@ from bothends.admin.scheduled import Search
 from bothends.admin.trace import trace
 from bothends.repairs.audit import Actor
 from bothends.repairs.errors import Refused
+from bothends.stores import open_store
 from bothends.stores.operations import scheduled_changes, scheduled_rows
 from bothends.stores.operations.scheduled_rows import Entry
+from bothends.stores.schema import apply
 from bothends.stores.steps import run
 from tests.relay.conftest import NEVER_S, Rig
 
@@ -204,23 +206,29 @@ def test_nothing_of_it_is_left_once_the_outbox_has_lost_its_row(polling: Operato
     assert polling.sql("select id from {s}.delayed") == [("waits",)]
 
 
-@pytest.fixture
-def all_published(pg: Rig) -> Iterator[Rig]:
-    with closing(pg.store.connect()) as connection:
-        connection.driver.execute("create publication everything for all tables")
-        yield pg
-        connection.driver.execute("drop publication everything")
-        for child in range(3):
-            connection.driver.execute(f"alter table bothends.outbox_{child} replica identity default")
-
-
 @pytest.mark.needs("postgresql")
-def test_a_publication_of_all_tables_is_named_with_its_remedy(all_published: Rig) -> None:
-    anna = Operator(all_published)
-    anna.add()
-    with pytest.raises(Refused, match="a publication forbids") as refused:
-        anna.cancel()
-    assert anna.listed() == [("e", "in_outbox")]
-    for statement in str(refused.value).partition("once: ")[2].split(";")[:-1]:
-        all_published.connection.driver.execute(statement)
+@pytest.mark.parametrize("is_before_migration", [False, True], ids=["later", "before"])
+@pytest.mark.parametrize("by_root", [False, True], ids=["by child", "by root"])
+def test_beside_a_publication_a_cancel_has_the_identities_that_subscribers_need(
+    pg_database: str, rig_of: Callable[..., Rig], by_root: bool, is_before_migration: bool
+) -> None:
+    """A subscriber stops at a change of a published table without an identity. The publisher only checks the children."""
+    store = open_store(pg_database)
+    publish = f"create publication everything for all tables with (publish_via_partition_root = {by_root})"
+    with closing(store.connect()) as owner:
+        if is_before_migration:
+            owner.driver.execute(publish)
+        apply(store)
+        anna = Operator(rig_of(store))
+        anna.add()
+        if not is_before_migration:
+            owner.driver.execute(publish)
+            for child in range(3 * by_root):  # as a relay of an earlier release does after a restore
+                owner.driver.execute(f"alter table bothends.outbox_{child} replica identity full")
+            with pytest.raises(Refused, match="a publication forbids") as refused:
+                anna.cancel()
+            assert anna.listed() == [("e", "in_outbox")]
+            owner.driver.execute(str(refused.value).partition("once: ")[2])
     assert anna.cancel() == "cancelled"
+    full = {name for (name,) in anna.sql("select relname from pg_class where relreplident = 'f'")}
+    assert full == {"outbox_0", "outbox_1", "outbox_2", *["outbox"] * by_root}

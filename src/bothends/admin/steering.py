@@ -7,8 +7,7 @@ it was due. The database's clock is read after the commit to prove it, and if th
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 from bothends.admin.console import Database
 from bothends.admin.scheduled import version_of
@@ -20,7 +19,6 @@ from bothends.stores import Store
 from bothends.stores.common import tasks
 from bothends.stores.common.timers import TimerName
 from bothends.stores.contract import AdminSteps
-from bothends.stores.faults import sqlstate_of
 from bothends.stores.operations import scheduled_changes, scheduled_rows
 from bothends.stores.operations.scheduled_changes import Withdrawn
 from bothends.stores.operations.scheduled_rows import Entry, Wanted
@@ -28,7 +26,6 @@ from bothends.stores.steps import Steps
 
 __all__ = ["CHANGED", "NOT_SCHEDULED", "Outcome", "cancel", "fate", "run_now"]
 
-T = TypeVar("T")
 READ_S = 1.0
 """Seconds that a relay's statement may take from its snapshot to its look at the clock."""
 UNREAD_S = 10.0
@@ -36,7 +33,6 @@ UNREAD_S = 10.0
 COMMIT_S = 2.0
 """Seconds that are allowed for the commit. They only make it rare that an event must be put back."""
 _LOCK_S, _SILENT_S = 30.0, 10.0
-_NO_REPLICA_IDENTITY = "55000"
 _STATES = {"scheduled cancel": "cancelled", "scheduled run": "run_now", "scheduled too late": "too_late"}
 """What ``trace`` says for each verb of the audit."""
 
@@ -72,7 +68,7 @@ def cancel(database: Database, seen: Entry, actor: Actor) -> Outcome:
     store = database.store
     if seen.kind == "timer":
         return database.transact(lambda: _cancel_timer(store, seen, actor))
-    taken = _transact(database, lambda: _cancel_event(store, seen, actor))
+    taken = database.transact(lambda: _cancel_event(store, seen, actor))
     if isinstance(taken, Outcome):
         return taken
     if database.ask(scheduled_rows.now_s(store.admin)) < taken.safe_until_s:
@@ -87,7 +83,7 @@ def run_now(database: Database, seen: Entry, actor: Actor) -> Outcome:
     """Raises Refused as ``cancel`` does, and for a call of a task that is cancelled."""
     if seen.kind == "timer":
         return database.transact(lambda: _fire_timer(database.store, seen, actor))
-    return _transact(database, lambda: _hasten_event(database.store.admin, seen, actor))
+    return database.transact(lambda: _hasten_event(database.store, seen, actor))
 
 
 def fate(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
@@ -144,21 +140,9 @@ def _fire_timer(store: Store, seen: Entry, actor: Actor) -> Steps[Outcome]:
 # Delayed events
 
 
-def _transact(database: Database, make: Callable[[], Steps[T]]) -> T:
-    try:
-        return database.transact(make)
-    except Exception as error:
-        if sqlstate_of(error) != _NO_REPLICA_IDENTITY:
-            raise
-        table = database.store.admin.table
-        changes = " ".join(f"alter table {table(f'outbox_{child}')} replica identity full;" for child in range(3))
-        raise Refused(
-            f"a publication forbids changes to the outbox, so nothing was done; let the tables' owner run this once: {changes}"
-        ) from error
-
-
-def _take(admin: AdminSteps, seen: Entry) -> Steps[_Taken | Outcome]:
+def _take(store: Store, seen: Entry) -> Steps[_Taken | Outcome]:
     """Withdraws the event, if it is still scheduled, and not about to be due."""
+    admin = store.admin
     yield from admin.give_way(_LOCK_S, _SILENT_S)
     yield from admin.lock(f"scheduled {seen.seq}")
     wanted = Wanted([seen.source], seen.due_s - 0.001, seen.due_s + 0.001)
@@ -168,12 +152,23 @@ def _take(admin: AdminSteps, seen: Entry) -> Steps[_Taken | Outcome]:
     safe_until_s = entry.due_s - READ_S - (UNREAD_S if entry.table == "outbox" and admin.dialect.has_server else 0.0)
     if (yield from scheduled_rows.now_s(admin)) + COMMIT_S >= safe_until_s:
         return _TOO_LATE
+    yield from _check_publications(store, entry)
     event = yield from scheduled_changes.withdraw(admin, entry)
     return NOT_SCHEDULED if event is None else _Taken(event, safe_until_s)
 
 
+def _check_publications(store: Store, entry: Entry) -> Steps[None]:
+    """Does not leave it to PostgreSQL, which lets some changes pass at which a subscriber then stops."""
+    statements = yield from store.erasure.needed_for_deletes()
+    if statements and (yield from scheduled_changes.is_in_outbox(store.admin, entry)):
+        raise Refused(
+            "a publication forbids changes to the outbox, so nothing was done; let the tables' owner run this "
+            f"once: {'; '.join(statements)}"
+        )
+
+
 def _cancel_event(store: Store, seen: Entry, actor: Actor) -> Steps[_Taken | Outcome]:
-    taken = yield from _take(store.admin, seen)
+    taken = yield from _take(store, seen)
     if isinstance(taken, Outcome):
         return taken
     has_result = seen.type == TASK_TYPE and (yield from _cancel_call(store, seen))
@@ -198,8 +193,9 @@ def _undo_cancel(admin: AdminSteps, seen: Entry, event: Withdrawn, actor: Actor)
     yield from _record(admin, actor, "too late", seen)
 
 
-def _hasten_event(admin: AdminSteps, seen: Entry, actor: Actor) -> Steps[Outcome]:
-    taken = yield from _take(admin, seen)
+def _hasten_event(store: Store, seen: Entry, actor: Actor) -> Steps[Outcome]:
+    admin = store.admin
+    taken = yield from _take(store, seen)
     if isinstance(taken, Outcome):
         return taken
     if seen.type == TASK_TYPE:

@@ -19,7 +19,7 @@ class ErasureSteps:
         return set()
 
     def needed_for_deletes(self) -> Steps[list[str]]:
-        """Alone. Returns the statements that the tables' owner must run before single rows of the outbox can be deleted."""
+        """Alone or inside. Returns what the tables' owner must run before the outbox's rows can be deleted or updated."""
         yield from ()
         return []
 

@@ -16,7 +16,7 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.scheduled_rows import LAST_S, Entry
 from bothends.stores.steps import Steps
 
-__all__ = ["Act", "Withdrawn", "acts_on", "delete_withdrawn", "put_back", "withdraw"]
+__all__ = ["Act", "Withdrawn", "acts_on", "delete_withdrawn", "is_in_outbox", "put_back", "withdraw"]
 
 _NEVER_S = 253_370_764_800.0
 """The year 9999. Not infinity, with which the statements of earlier releases cannot compute."""
@@ -39,6 +39,11 @@ class Act(NamedTuple):
     by: str
     reason: str
     source: str
+
+
+def is_in_outbox(admin: AdminSteps, entry: Entry) -> Steps[bool]:
+    """Returns whether the outbox still has the event's row, which ``withdraw`` then updates."""
+    return bool((yield admin.sql(f"select 1 from {{s}}.outbox where {_ONE}", seq=entry.seq, id=entry.id)).rows)
 
 
 def withdraw(admin: AdminSteps, entry: Entry) -> Steps[Withdrawn | None]:

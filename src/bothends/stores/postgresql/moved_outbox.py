@@ -150,10 +150,13 @@ def _start_over(texts: PostgresqlAdmin) -> Steps[None]:
 
 def missing_identities(texts: PostgresqlAdmin) -> Steps[dict[str, bool]]:
     """If a publication has the outbox's updates or deletes, as one FOR ALL TABLES does, PostgreSQL refuses both until the
-    tables have a replica identity. Returns the statements that give them one, each with whether this role may run it."""
+    tables have a replica identity. Returns the statements that give them one, each with whether this role may run it.
+
+    With ``publish_via_partition_root`` the parent needs one too. Else the change passes here, and stops each subscriber."""
     lacking = yield texts.sql(
-        "select c.oid::regclass::text, pg_has_role(c.relowner, 'usage') from pg_inherits i join pg_class c on c.oid = "
-        "i.inhrelid where i.inhparent = :outbox::text::regclass and c.relreplident in ('d', 'n') and exists (select from "
+        "select c.oid::regclass::text, pg_has_role(c.relowner, 'usage') from pg_class c where c.oid in ("
+        "select :outbox::text::regclass::oid union all select inhrelid from pg_inherits where inhparent = "
+        ":outbox::text::regclass) and c.relreplident in ('d', 'n') and exists (select from "
         "pg_publication_tables t join pg_publication p using (pubname) where (p.pubupdate or p.pubdelete) and "
         "t.schemaname = :schema and t.tablename in (c.relname, 'outbox')) order by 1",
         outbox=texts.table("outbox"),

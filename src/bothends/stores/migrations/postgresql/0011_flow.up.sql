@@ -66,18 +66,19 @@ create table {s}.outages (
 
 -- An operator may now change single rows of the outbox. A publication of updates or deletes, as one of all tables is, refuses
 -- that without a replica identity. Where there is no such publication, the outbox is not locked.
+-- If it publishes by the partition root, subscribers go by the parent's identity, and stop at a change without one.
 do $$
 declare
-    child regclass;
+    lacking regclass;
 begin
-    for child in
-        select c.oid from pg_inherits i join pg_class c on c.oid = i.inhrelid join pg_namespace n on n.oid = c.relnamespace
-        where i.inhparent = '{s}.outbox'::regclass and c.relreplident in ('d', 'n') and exists (
+    for lacking in
+        select c.oid from pg_class c left join pg_inherits i on i.inhrelid = c.oid join pg_namespace n on n.oid = c.relnamespace
+        where '{s}.outbox'::regclass in (c.oid, i.inhparent) and c.relreplident in ('d', 'n') and exists (
             select from pg_publication_tables t join pg_publication p using (pubname)
             where (p.pubupdate or p.pubdelete) and t.schemaname = n.nspname and t.tablename in (c.relname, 'outbox'))
         order by c.relname
     loop
-        execute 'alter table ' || child::text || ' replica identity full';
+        execute 'alter table ' || lacking::text || ' replica identity full';
     end loop;
 end $$;
 
