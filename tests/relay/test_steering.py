@@ -15,6 +15,8 @@ from bothends.admin.console import Database
 from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.scheduled import Search
 from bothends.admin.trace import trace
+from bothends.core.relay_rules import DELAYED, EVERY_LANE, Stream
+from bothends.relay.records import FLAG
 from bothends.repairs.audit import Actor
 from bothends.repairs.errors import Refused
 from bothends.stores import open_store
@@ -204,6 +206,20 @@ def test_nothing_of_it_is_left_once_the_outbox_has_lost_its_row(polling: Operato
     polling.sql("delete from {s}.outbox returning seq")
     assert run(sweep(polling.admin, 10), polling.rig.connection) == 1
     assert polling.sql("select id from {s}.delayed") == [("waits",)]
+
+
+@pytest.mark.needs("postgresql")
+def test_a_fetch_that_stalls_judges_by_the_time_at_which_it_began(pg: Rig) -> None:
+    """The server stalls while a frozen relay does not read its page. Its snapshot may be from before a cancel."""
+    Operator(pg).add()
+    with closing(pg.store.connect()) as stalled:
+        stalled.driver.execute("begin")
+        stalled.driver.execute(
+            "create schema later; set local search_path = later, pg_catalog; "
+            "create function later.clock_timestamp() returns timestamptz return 'infinity'::timestamptz"
+        )
+        page = run(pg.store.relay.rows.fetch([Stream(EVERY_LANE, 0, "1:1:")], limit=10), stalled)
+    assert [row[FLAG] for row in page.rows] == [DELAYED]
 
 
 @pytest.mark.needs("postgresql")

@@ -29,7 +29,8 @@ __all__ = ["CHANGED", "NOT_SCHEDULED", "Outcome", "cancel", "fate", "run_now"]
 READ_S = 1.0
 """Seconds that a relay's statement may take from its snapshot to its look at the clock."""
 UNREAD_S = 10.0
-"""Seconds more for a row of the outbox, where the clock is read for each row, and a server waits so long for a frozen relay."""
+"""Seconds more for a row of the outbox, for relays of earlier releases: they read the clock for each row, and a server
+waits so long for one that is frozen."""
 COMMIT_S = 2.0
 """Seconds that are allowed for the commit. They only make it rare that an event must be put back."""
 _LOCK_S, _SILENT_S = 30.0, 10.0

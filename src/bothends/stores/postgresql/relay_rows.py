@@ -164,7 +164,8 @@ def _fetch_text(texts: PostgresqlAdmin, shapes: tuple[_Shape, ...]) -> str:
         f"from {s}.outbox_seq"
     ]
     lane = texts.write(_LANE)
-    flag = flag_of("o", f"case when o.deliver_at is not null and o.deliver_at > clock_timestamp() then {DELAYED} else 0 end")
+    # Not the clock at each row: a statement that has stalled would find an event due that was cancelled since its snapshot.
+    flag = flag_of("o", f"case when o.deliver_at > statement_timestamp() then {DELAYED} else 0 end")
     columns = f"o.seq, {flag}, {texts.write(columns_of('o'))}"
     for n, shape in enumerate(shapes):
         # `<> 0`, not `= 1`: the planner expects an inequality to hold for nearly all rows, and so uses the index on seq.
