@@ -58,6 +58,19 @@ def test_a_change_asks_is_audited_and_fails_the_second_time(bothends: Cli, shelf
     assert [verb for _, verb, *_ in shelf.audits()] == ["scheduled cancel", "scheduled run"]
 
 
+@pytest.mark.parametrize("is_one_due", [False, True])
+def test_an_id_that_was_added_again_is_cancelled_each_time(bothends: Cli, shelf: Shelf, is_one_due: bool) -> None:
+    """``add`` forgets an id after ``given_id_keep_days``, and a delay can be longer."""
+    fields = "lane, source, type, topic, key, time, version, deliver_at"
+    shelf.sql(f"insert into {{s}}.delayed (seq, id, {fields}) select seq, 'twice', {fields} from {{s}}.outbox")
+    shelf.sql("delete from {s}.outbox")
+    if is_one_due:
+        shelf.sql("update {s}.delayed set deliver_at = 1 where seq = 1")
+    answer = bothends.json("scheduled", "cancel", "twice", "--yes", status=int(is_one_due))
+    left = bothends.json("scheduled", "list")["scheduled"]
+    assert (answer["outcome"], len(left)) == (("too_late", 3) if is_one_due else ("cancelled", 0))
+
+
 def test_a_purge_removes_a_cancelled_event_that_has_left_the_outbox(bothends: Cli, shelf: Shelf) -> None:
     bothends("scheduled", "cancel", "e1", "--yes")
     shelf.sql("delete from {s}.outbox")

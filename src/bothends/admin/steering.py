@@ -24,7 +24,7 @@ from bothends.stores.operations.scheduled_changes import Withdrawn
 from bothends.stores.operations.scheduled_rows import Entry, Wanted
 from bothends.stores.steps import Steps
 
-__all__ = ["CHANGED", "NOT_SCHEDULED", "Outcome", "cancel", "fate", "run_now"]
+__all__ = ["CHANGED", "NOT_SCHEDULED", "Outcome", "cancel", "cancel_all", "fate", "run_now"]
 
 READ_S = 1.0
 """Seconds that a relay's statement may take from its snapshot to its look at the clock."""
@@ -78,6 +78,19 @@ def cancel(database: Database, seen: Entry, actor: Actor) -> Outcome:
         return Outcome("too_late", "became due meanwhile, and may be published. Its call is cancelled, so no worker runs it")
     database.transact(lambda: _undo_cancel(store.admin, seen, taken.event, actor))
     return Outcome("too_late", "became due while it was being cancelled. Too late: it is published all the same")
+
+
+def cancel_all(database: Database, seen: Entry, actor: Actor) -> Outcome:
+    """Also cancels the source's other delayed events with this id, for which it reads them all.
+
+    ``add`` accepts an id again after ``given_id_keep_days``, and a delay can be longer than that."""
+    outcome = cancel(database, seen, actor)
+    if seen.kind == "timer" or not outcome.is_done:
+        return outcome
+    while others := database.ask(scheduled_rows.with_id(database.store.admin, ["delayed"], Wanted([seen.source]), seen.id)):
+        if not all(cancel(database, other, actor).is_done for other in others):
+            return Outcome("too_late", "was scheduled several times. One is cancelled, but it is too late for another")
+    return outcome
 
 
 def run_now(database: Database, seen: Entry, actor: Actor) -> Outcome:

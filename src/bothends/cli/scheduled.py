@@ -128,7 +128,7 @@ def cancel(
     who = actor(by, reason)
     with console(app_) as found:
         one = _find(_places(found, service, source), event_id, timer)
-        outcome = _steer(one, "Cancel {} for good?", steering.cancel, who, yes=yes)
+        outcome = _steer(one, "Cancel {} for good?", steering.cancel_all, who, yes=yes)
     _report(one, event_id, timer, outcome, app_, json=json)
 
 

@@ -54,7 +54,7 @@ def scheduled_event(visit: Visit, asked: inputs.OneScheduled) -> dict[str, Any]:
 
 def cancel_scheduled(visit: Visit, asked: inputs.ScheduledAct) -> Done:
     """Cancels a timer or delayed event. `changed` is true only if it will never be published; else `said` has the reason."""
-    return _steer(visit, asked, steering.cancel)
+    return _steer(visit, asked, steering.cancel if asked.version else steering.cancel_all)
 
 
 def run_scheduled(visit: Visit, asked: inputs.ScheduledAct) -> Done:
