@@ -364,3 +364,16 @@ def test_a_role_that_may_add_may_set_and_cancel(pg_database, service, granted):
                 assert service.timers.cancel(db, "t")
         finally:
             db.execute(f'drop owned by "{role}"; drop role "{role}"')
+
+
+@on_postgresql
+def test_a_cancel_that_has_waited_finds_the_timer_that_was_cancelled_and_set_anew(bench):
+    bench.set(Remind("7"), after=HOUR)
+    with psycopg.connect(bench.url) as caller, ThreadPoolExecutor(1) as pool:
+        with bench.transaction() as tx:
+            assert bench.service.timers.cancel(tx, "t")
+            bench.service.timers.set(tx, Remind("7"), name="t", after=HOUR)
+            cancelling = pool.submit(bench.service.timers.cancel, caller, "t")
+            until(lambda: bench.sql(f"select 1 from pg_locks where not granted and pid = {caller.info.backend_pid}"))
+        assert cancelling.result(HANG_S) is True
+    assert bench.fire(HOUR) == 0

@@ -32,7 +32,7 @@ _OURS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
     for pattern, words in (
         (r"^insert into \S*inbox\b", "writes the inbox row"),
         (r"^insert into \S*timers\b", _SETS),
-        (r"^delete from \S*timers\b", _CANCELS),
+        (r"^(with gone as \()?delete from \S*timers\b", _CANCELS),
         (r"^insert into \S*runs\b", "notes that it begins with the message"),
         (r"^delete from \S*runs\b", "takes its start marker back"),
         (r"^insert into \S*outbox\b", "writes the event into the outbox"),

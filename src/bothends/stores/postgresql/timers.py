@@ -1,10 +1,11 @@
-"""Fires timers on PostgreSQL, with one statement, so that no process can freeze while it has their locks."""
+"""Cancels and fires timers on PostgreSQL. Firing is one statement, so that no process can freeze while it has their locks."""
 
 from __future__ import annotations
 
 from functools import lru_cache
 
 from bothends.core.timers import BATCH_MAX, EVER_S
+from bothends.errors import StoreUnavailable
 from bothends.stores.common.held import FIELDS
 from bothends.stores.common.timers import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
 from bothends.stores.steps import Steps
@@ -13,11 +14,30 @@ __all__ = ["PostgresqlTimers"]
 
 _SCAN_MAX = 10 * BATCH_MAX
 """Most due timers among which a batch is chosen, while the keys of ``strict`` ones are locked."""
+_CANCELS_MAX = 1_000
+"""Most statements of one cancel. Each but the first follows the commit of another transaction that has deleted the timer."""
+_CANCEL = (
+    f"with gone as (delete from {{s}}.timers where {NAMED} returning 1) "
+    f"select exists (select from gone), exists (select from {{s}}.timers where {NAMED})"
+)
 
 
 class PostgresqlTimers(TimerSteps):
     _from_unix = "to_timestamp(cast(:{} as float8))"
     _due_unix = "extract(epoch from due_at)::float8"
+
+    def cancel(self, source: str, name: str) -> Steps[bool]:
+        """A DELETE that waits for another transaction does not see the row that this one has inserted in place of the old one.
+        So it is repeated if it has seen a row and deleted none."""
+        for _ in range(_CANCELS_MAX):
+            done = yield self._texts.sql(_CANCEL, source=source, name=name)
+            was_deleted, was_seen = done.rows[0]
+            if was_deleted or not was_seen:
+                return bool(was_deleted)
+        raise StoreUnavailable(
+            f"a timer still waits after {_CANCELS_MAX} tries to cancel it: repeat the transaction, and look for a trigger or a "
+            "policy that prevents a DELETE from the table timers"
+        )
 
     def fire_inside(self, back_s: float = EVER_S, only: TimerName | None = None) -> Steps[int]:
         named = {} if only is None else only._asdict()
