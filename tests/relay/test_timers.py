@@ -107,6 +107,17 @@ def test_a_timer_that_the_original_of_a_backup_may_have_fired_is_marked(sqlite):
     assert [resent.find(record.headers) is not None for record in sqlite.records("t")] == [True, False]
 
 
+@pytest.mark.parametrize("ending", ["+00:00", ".120000+00:00", ".1200000Z", ".120000000Z"])
+def test_an_event_with_an_old_time_that_is_added_after_a_restore_is_not_taken_for_a_timer(sqlite, ending):
+    sqlite.broker.create_topic("t", 1)
+    set_timers(sqlite, t=timedelta(days=1))
+    run(restores.note_if_quiet(sqlite.store.admin), sqlite.connection)
+    sqlite.add("t", b"k", b"{}", time=f"2020-01-01T00:00:00{ending}")
+    sqlite.start()
+    sqlite.until(lambda: published(sqlite))
+    assert resent.find(sqlite.records("t")[0].headers) is None
+
+
 @pytest.mark.needs("postgresql")
 def test_a_role_that_cannot_fire_still_publishes(pg, caplog):
     pg.broker.create_topic("t", 1)

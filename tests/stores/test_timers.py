@@ -20,6 +20,7 @@ from bothends.admin.trace import trace
 from bothends.core import timers as rules
 from bothends.relay.timer_firing import RETRY_S, TimerFiring
 from bothends.stores import open_store
+from bothends.stores.common.timers import has_fired_time
 from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Sql, run
 from bothends.stores.table_resets import delete_messages
@@ -147,6 +148,7 @@ def test_a_fired_event_is_the_row_that_add_writes_with_the_time_when_it_was_due(
         "select source, type, topic, key, body, content_type, version, attributes, headers, deliver_at from {s}.outbox"
     )
     assert added == fired
+    assert [has_fired_time(time.encode()) for time in bench.fired("time")] == [False, True]
     assert round((done.due_at - datetime.fromisoformat(bench.fired("time")[1])) / HOUR) == 3  # the clock has moved it back
 
 

@@ -8,14 +8,12 @@ from bothends.codecs import manifests, resent
 from bothends.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.relay.records import HEADERS, SEQ, TIME, TYPE, Row, added_at
 from bothends.stores import kept_events, restores
-from bothends.stores.common.timers import FIRED_ZONE
+from bothends.stores.common.timers import has_fired_time
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.restores import Restore
 from bothends.stores.steps import Steps
 
 __all__ = ["mark_restored"]
-
-_FIRED_ZONE = FIRED_ZONE.encode()
 
 
 def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
@@ -33,7 +31,7 @@ def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]
 
 def _was_in_backup(row: Row, restore: Restore) -> bool:
     """The event of a timer gets its number only when it fires. Its time says whether the original may have fired it."""
-    return restore.has(row[SEQ]) or (row[TIME].endswith(_FIRED_ZONE) and added_at(row) < restore.until)
+    return restore.has(row[SEQ]) or (has_fired_time(row[TIME]) and added_at(row) < restore.until)
 
 
 def _add_restored_header(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> Row:

@@ -13,7 +13,18 @@ from bothends.stores.common.outbox import columns
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
-__all__ = ["BYTES_MAX", "DUE", "FIRED", "FIRED_ZONE", "NAMED", "PROBE", "TimerName", "TimerSteps", "due_in_s"]
+__all__ = [
+    "BYTES_MAX",
+    "DUE",
+    "FIRED",
+    "NAMED",
+    "PROBE",
+    "TimerName",
+    "TimerSteps",
+    "WaitingTimer",
+    "due_in_s",
+    "has_fired_time",
+]
 
 BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies and headers in one batch; its last timer may go beyond."""
@@ -21,10 +32,7 @@ DUE = "due_at > {ago:back_s} and due_at <= {now}"
 NAMED = "source = :source and name = :name"
 PROBE = "(select {age:due_at} from {s}.timers where due_at > {ago:back_s} and due_at < {in:ahead_s} order by due_at limit 1)"
 """The age of the first timer between two times. The range spares the dead index entries on both sides of it."""
-FIRED_ZONE = "+00:00"
-"""Ends the time of a timer's event, where ``add`` writes ``Z``. So a relay knows which events a restored backup has had as
-timers."""
-FIRED = FIELDS.replace(" time,", f" replace({{at:due_at}}, 'Z', '{FIRED_ZONE}'),")
+FIRED = FIELDS.replace(" time,", " substr(replace({at:due_at}, 'Z', '000'), 1, 26) || '00Z',")
 """The values for the outbox's ``FIELDS``. The event's time is when its timer was due, so its age says how late it is."""
 
 _REPLACED = ", ".join(f"{name} = excluded.{name}" for name in (*FIELDS.split(", "), "strict") if name != "source")
@@ -38,6 +46,18 @@ _MOVE = (
 class TimerName(NamedTuple):
     source: str
     name: str
+
+
+class WaitingTimer(NamedTuple):
+    name: TimerName
+    id: str
+    due_in_s: float
+
+
+def has_fired_time(time: bytes) -> bool:
+    """Returns whether an event's time is written as by ``FIRED``, so that a restored backup may have had it as a timer. That
+    has eight decimals, of which the last two are zeros. Libraries write 3, 6, 7 or 9, or leave out zeros at the end."""
+    return len(time) == len("2030-01-01T00:00:00.00000000Z") and time.endswith(b"00Z")
 
 
 def due_in_s(age_s: float | None) -> float | None:
@@ -127,6 +147,13 @@ class TimerSteps(ABC):
             back_s=float(back_s),
         )
         return [TimerName(*row) for row in found.rows]
+
+    def first_waiting(self, most: int) -> Steps[list[WaitingTimer]]:
+        """Returns the first timers in the order in which they fire, whether they are due or not."""
+        found = yield self._texts.sql(
+            f"select source, name, id, {{age:due_at}} from {{s}}.timers order by due_at, time, name limit {int(most)}"
+        )
+        return [WaitingTimer(TimerName(source, name), id, -float(age_s)) for source, name, id, age_s in found.rows]
 
     def postpone(self, timer: TimerName, error: str, delay_s: float) -> Steps[None]:
         """Alone. Records why a due timer could not fire, and makes it due again in ``delay_s``. Never waits for its row."""
