@@ -6,11 +6,11 @@ from datetime import timedelta
 import pytest
 
 from bothends import Service, event
-from bothends.explorer import explore
+from bothends.explorer import explore, runs, timers
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.world.boundaries import Fault, Kind
 from tests.explorer.planted import say, script
-from tests.explorer.replaying import replay
+from tests.explorer.replaying import CRASH_AFTER_COMMIT, NO_FAULT, replay
 
 FIRES_FIRST = Kind.DELIVER, Fault.FIRES_FIRST
 
@@ -88,3 +88,33 @@ def test_the_time_of_a_crash_fires_no_timer_and_one_that_stays_fires_in_the_end(
     assert not report.findings, str(report)
     assert "if a timer fires just before it is cancelled" in str(report)
     assert "got no message" not in str(report)
+
+
+def polling(periods_s):
+    service = Service("hotel")
+
+    @service.consumer("poller").handle(Made)
+    def poll(booking, ctx):
+        say(ctx.connection, "insert into bookings (id) values (?)", [booking.id])
+        ctx.timers.set(booking, name=booking.id, after=timedelta(seconds=periods_s[booking.id]))
+
+    return service
+
+
+def test_timers_that_always_set_themselves_again_end_alike_whatever_time_a_crash_takes(monkeypatch):
+    monkeypatch.setattr(timers, "GENERATIONS_MAX", 2)
+    report = replay(CRASH_AFTER_COMMIT, polling({"a": 3, "b": 7}), [Made("a"), Made("b")], start=start)
+    assert not report.findings, str(report)
+    assert "timers in a row of which each sets the next" in " ".join(str(report).split())
+
+
+def test_many_timers_at_different_times_are_no_runaway(database, monkeypatch):
+    monkeypatch.setattr(runs, "ROUNDS_MAX", 10)
+    periods_s = {"a": 1_000}
+
+    def has_fired_twelve_times(db):
+        assert say(db, "select count(*) from bookings").fetchone()[0] == 1 + 12
+
+    events = list(map(Made, periods_s))
+    report = replay(NO_FAULT, polling(periods_s), events, start=start, invariant=has_fired_twelve_times, database=database)
+    assert not report.findings, str(report)

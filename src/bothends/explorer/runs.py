@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass
 from datetime import timedelta
+from itertools import count
 from typing import Any, Protocol
 
 from bothends.errors import ConfigError
@@ -35,6 +36,8 @@ __all__ = ["ROUNDS_MAX", "Moot", "Published", "Run"]
 
 ROUNDS_MAX = 200
 """Largest number of rounds of publishing and delivering in one run."""
+_ROUNDS_PER_TIMER = 5
+"""Further rounds for each timer that has fired."""
 DEATHS_MAX = 20
 DAY_S = 86_400.0
 _AFTERWARDS_S = 3_600.0
@@ -134,7 +137,10 @@ class Run:
             self._settle(None)
 
     def _settle(self, published: Callable[[Run], None] | None) -> None:
-        for round in range(ROUNDS_MAX):
+        self._timers.begin_generations()
+        for round in count():
+            if round >= ROUNDS_MAX + _ROUNDS_PER_TIMER * self._timers.fired_count:
+                raise Runaway(f"nothing comes to rest in {round} rounds: do two consumers answer each other?")
             resumed = round == 0 and self._resumed
             moved = resumed or self._living(RELAY, self._relay)
             if round == 0 and moved and published is not None:
@@ -145,9 +151,9 @@ class Run:
                 continue
             if self._living(WORKER, self._release) or self._redrive() or self._timers.fire_next():
                 continue
+            self._timers.begin_generations()
             if not self._living(WORKER, self._next_job):
                 return
-        raise Runaway(f"nothing comes to rest in {ROUNDS_MAX} rounds: do two consumers answer each other?")
 
     def _living(self, process: str, do: Callable[[], bool]) -> bool:
         """Calls ``do`` in a process. If the process dies, starts a new one and calls it again."""

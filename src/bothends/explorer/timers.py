@@ -2,20 +2,36 @@
 
 The relay leaves them alone. Otherwise the time that a crash or a retry takes would decide the race with a cancel, and two right
 endings would differ.
+
+A timer that is set in consequence of a firing is one *generation* later than the fired one. Only the first generations fire,
+so a timer that always sets itself again comes to an end, and to the same one whatever time a fault has taken.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import timedelta
+from typing import NamedTuple
 
-from bothends.core.timers import EVER_S
 from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.recorder import BOUNDARIES_MAX, Recording
+from bothends.stores import Store
+from bothends.stores.common.timers import TimerName
 
-__all__ = ["ExploredTimers"]
+__all__ = ["ENDLESS", "GENERATIONS_MAX", "ExploredTimers"]
 
+GENERATIONS_MAX = 12
+ENDLESS = "endless"
+"""The kind of the occurrence which says that a timer was left waiting. Its text is the timer's name."""
 _MARGIN_S = 0.01
+
+
+class _Timer(NamedTuple):
+    store: Store
+    name: TimerName
+    wait_s: float
+    generation: int
 
 
 class ExploredTimers:
@@ -23,25 +39,49 @@ class ExploredTimers:
         self._database = database
         self._clock = clock
         self._recording = recording
+        self._generations: dict[str, int] = {}
+        """By the id of the timer's event."""
+        self._fired_generation = 0
+        self.fired_count = 0
+
+    def begin_generations(self) -> None:
+        """Says that the next timers are no consequence of a firing."""
+        self._fired_generation = 0
 
     def next_due_s(self) -> float | None:
-        """Returns the seconds until the first timer is due, or None if none waits."""
-        found = [self._database.ask(store.timers.probe(EVER_S, 2 * EVER_S)) for store in self._database.stores]
-        return min((max(0.0, wait_s) for wait_s in found if wait_s is not None), default=None)
+        """Returns the seconds until the next timer fires, or None if none will."""
+        return min((timer.wait_s for timer in self._list_timers()), default=None)
 
     def fire_next(self) -> bool:
-        """Moves the clock to the first timer, and fires it. Returns whether there was one."""
-        if (wait_s := self.next_due_s()) is None:
+        """Moves the clock to the first timer, and fires it with those of its generation that are due then. Returns whether
+        there was one."""
+        if not (timers := self._list_timers()):
             return False
+        first = timers[0]
         self._recording.consumer = self._recording.message = ""
-        self._recording.note("passes", f"{timedelta(seconds=round(wait_s))} passes, until a timer fires")
-        self._fire_after(wait_s)
+        self._recording.note("passes", f"{timedelta(seconds=round(first.wait_s))} passes, until a timer fires")
+        self._fire([one for one in timers if one.generation == first.generation and one.wait_s < first.wait_s + _MARGIN_S])
         return True
 
     def fire_all(self) -> None:
-        while (wait_s := self.next_due_s()) is not None and self._fire_after(wait_s):
-            pass
+        if timers := self._list_timers():
+            self._fire(timers)
 
-    def _fire_after(self, wait_s: float) -> int:
-        self._clock.forward(wait_s + _MARGIN_S)
-        return sum(self._database.ask_in_transaction(store.timers.fire_inside()) for store in self._database.stores)
+    def _fire(self, timers: Sequence[_Timer]) -> None:
+        self._clock.forward(timers[-1].wait_s + _MARGIN_S)
+        self._fired_generation = max(timer.generation for timer in timers)
+        for timer in timers:
+            self.fired_count += self._database.ask_in_transaction(timer.store.timers.fire_inside(only=timer.name))
+
+    def _list_timers(self) -> list[_Timer]:
+        """Returns those that may fire, in order. Gives the new ones their generation."""
+        found = []
+        for store in self._database.stores:
+            for name, id, due_in_s in self._database.ask(store.timers.first_waiting(BOUNDARIES_MAX)):
+                is_new = id not in self._generations
+                generation = self._generations.setdefault(id, self._fired_generation + 1)
+                if generation <= GENERATIONS_MAX:
+                    found.append(_Timer(store, name, max(0.0, due_in_s), generation))
+                elif is_new:
+                    self._recording.note(ENDLESS, name.name)
+        return sorted(found, key=lambda timer: timer.wait_s)

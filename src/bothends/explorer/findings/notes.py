@@ -8,6 +8,7 @@ from bothends.explorer.databases import is_postgresql
 from bothends.explorer.databases.saved_states import DEAD
 from bothends.explorer.findings.references import References
 from bothends.explorer.simulations import Ending, Simulation
+from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
 from bothends.explorer.world.boundaries import Kind
 from bothends.explorer.world.meetings import AFTERWARDS
 from bothends.explorer.world.statements import touches_timer
@@ -116,6 +117,8 @@ def not_tried(
         yield f"the values of {listed(varying)}, which differ from run to run (an invariant can judge them)"
     if ignored := [name for name in simulation.ignore if name in simulation.ignored]:
         yield f"what is ignored ({listed(ignored)})"
+    if endless := [one.text for one in recording.occurrences if one.kind == ENDLESS]:
+        yield f"more than {GENERATIONS_MAX} timers in a row of which each sets the next ({listed(endless)})"
     if depth == 1:
         yield "two faults in one run (--depth 2)"
     if simulation.invariant is None:
