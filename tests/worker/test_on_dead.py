@@ -483,6 +483,20 @@ def test_it_is_called_once_an_operator_has_ruled_the_outside_call_out(desk: Desk
     assert reports(desk) == [("permanent", "done", "")]
 
 
+@pytest.mark.parametrize("name", ["(on_dead)", "(deadline)"])
+def test_an_outside_call_cannot_pass_for_a_row_of_the_worker(desk: Desk, name: str) -> None:
+    calls = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        ctx.once(name, calls.append, result=type(None))
+        raise Permanent("no")
+
+    failures = declare(desk, handler, effects=True, retry=ONCE)
+    desk.deliver(desk.record("1"))
+    assert (calls, reports(desk)) == ([], [("handler_error", "done", "")])
+    assert failures[0].error.startswith(f"EffectNotAllowed: ctx.once({name!r})")
+
+
 @pytest.mark.parametrize("reason", ["late", "conflict", "schema", "transaction_ended", "maybe_handled", "outcome_unknown"])
 def test_a_handlers_own_reason_counts_only_where_it_states_a_doubt(desk: Desk, reason: str) -> None:
     def handler(event: Placed) -> None:

@@ -12,10 +12,13 @@ from bothends.core.on_dead import Precedents
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
-__all__ = ["ON_DEAD", "CallState", "close", "lock", "read_due", "read_precedents", "withdraw", "write_due"]
+__all__ = ["ON_DEAD", "RESERVED_NAMES", "CallState", "close", "lock", "read_due", "read_precedents", "withdraw", "write_due"]
 
 ON_DEAD = "(on_dead)"
 """The row's name in ``effects``."""
+_DEADLINE = "(deadline)"
+RESERVED_NAMES = (ON_DEAD, _DEADLINE)
+"""The rows in ``effects`` that are no outside calls."""
 _OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 _ROW = f"{_OF_MESSAGE} and name = '{ON_DEAD}'"
 _UNIQUE = "consumer, message_id, source, name"

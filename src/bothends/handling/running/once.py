@@ -26,6 +26,7 @@ from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanen
 from bothends.events import NotDone
 from bothends.handling.transactions.commands import Pause
 from bothends.stores.contract import EffectSteps
+from bothends.stores.on_dead import RESERVED_NAMES
 from bothends.stores.rows import EffectKey, EffectRow
 from bothends.stores.steps import Sql, Steps
 
@@ -248,6 +249,8 @@ class Effects:
     def _check_name_and_key(self, name: str, key: str | None) -> None:
         if not 0 < len(name) <= NAME_MAX:
             raise EffectNotAllowed(f"an effect's name has 1 to {NAME_MAX} characters, not {len(name)}")
+        if self.retains_doubt and name in RESERVED_NAMES:
+            raise EffectNotAllowed(f"ctx.once({name!r}): a consumer with on_dead needs that name itself; choose another one")
         if name in self._used_names:
             raise EffectNotAllowed(f"ctx.once({name!r}) twice in one run: each effect needs a name of its own")
         if key is not None and not 0 < len(key) <= KEY_MAX:
