@@ -483,6 +483,18 @@ def test_it_is_called_once_an_operator_has_ruled_the_outside_call_out(desk: Desk
     assert reports(desk) == [("permanent", "done", "")]
 
 
+@pytest.mark.parametrize("repeated", [NotSent("down"), Permanent("bad token")], ids=["not sent", "refused"])
+def test_an_operators_repeat_does_not_rule_the_outside_call_out(desk: Desk, repeated: Exception) -> None:
+    failures = declare(desk, calling(TimeoutError(), repeated, Permanent("declined")), effects=True, retry=ONCE)
+    desk.deliver(desk.record("1"))
+    repair(desk, redrive, OPERATOR, {"charge": Decision("charge", "repeat")})
+    desk.retry_keys()
+    assert (reports(desk)[0][1:], failures) == (("skipped", "the outside call 'charge' may have happened"), [])
+    repair(desk, redrive, OPERATOR, {"charge": Decision("charge", "not-done")})
+    desk.retry_keys()
+    assert reports(desk) == [("permanent", "done", "")]
+
+
 @pytest.mark.parametrize("name", ["(on_dead)", "(deadline)"])
 def test_an_outside_call_cannot_pass_for_a_row_of_the_worker(desk: Desk, name: str) -> None:
     calls = []

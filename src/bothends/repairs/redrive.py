@@ -136,13 +136,18 @@ def refusal(
                 f"{undecided[0]}=repeat where the other side honours the key"
             )
         for name, made in decisions.items():
-            if not any(
-                state in (*_UNKNOWN, "not_sent") or by == made.verdict == "done" for one, state, by in effects if one == name
-            ):
+            if not any(_accepts_decision(effect, made) for effect in effects if effect.name == name):
                 return f"dead letter {letter.id} has no open effect {name!r}; `bothends dead show {letter.id}` lists them"
     if (namesake := (yield from dead_letter_rows.namesake_of(admin, letter))) is not None:
         return _AGAINST[namesake.kind].format(letter=letter.id, id=letter.message_id, other=namesake.letter_id)
     return None
+
+
+def _accepts_decision(effect: effect_rows.EffectState, made: Decision) -> bool:
+    """A result that an operator gave may be replaced. A refusal after ``repeat`` leaves the earlier call open."""
+    if effect.state == "refused":
+        return effect.decided_by == "repeat"
+    return effect.state in (*_UNKNOWN, "not_sent") or effect.decided_by == made.verdict == "done"
 
 
 def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision]) -> Steps[None]:

@@ -81,10 +81,12 @@ def lock(texts: SqlTexts, consumer: int, name: Name) -> Steps[CallState]:
 
 
 def read_precedents(texts: SqlTexts, consumer: int, name: Name) -> Steps[Precedents]:
-    """Inside, before the dead letter is stored."""
+    """Inside, before the dead letter is stored. An operator's ``repeat`` allows another call, and leaves open whether the
+    earlier one has happened."""
     message = {"consumer": consumer, "source": name[0], "id": name[1]}
     calls = yield texts.sql(
-        f"select name, state from {{s}}.effects where {_OF_MESSAGE} and name not in ('{ON_DEAD}', '(deadline)') order by name",
+        "select name, case when decided_by = 'repeat' and state <> 'completed' then 'unknown' else state end "
+        f"from {{s}}.effects where {_OF_MESSAGE} and name not in ('{ON_DEAD}', '{_DEADLINE}') order by name",
         **message,
     )
     copies = yield texts.sql(
