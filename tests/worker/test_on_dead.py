@@ -509,6 +509,17 @@ def test_an_outside_call_cannot_pass_for_a_row_of_the_worker(desk: Desk, name: s
     assert failures[0].error.startswith(f"EffectNotAllowed: ctx.once({name!r})")
 
 
+def test_a_transaction_that_was_ended_before_the_function_was_declared_rules_it_out(desk: Desk) -> None:
+    desk.declare(lambda event, ctx: ctx.connection.commit())
+    desk.deliver(desk.record("1"))
+    assert reports(desk) == [("transaction_ended", None, "")]
+    failures = declare(desk)
+    for _ in range(2):
+        repair(desk, redrive, OPERATOR)
+        assert desk.retry_keys() == [("1", "dead")]
+    assert (reports(desk)[0][:2], failures) == (("sold_out", "skipped"), [])
+
+
 @pytest.mark.parametrize("reason", ["late", "conflict", "schema", "transaction_ended", "maybe_handled", "outcome_unknown"])
 def test_a_handlers_own_reason_counts_only_where_it_states_a_doubt(desk: Desk, reason: str) -> None:
     def handler(event: Placed) -> None:

@@ -41,7 +41,7 @@ class Precedents(NamedTuple):
     calls: Mapping[str, str]
     """The state of each of its ``ctx.once`` calls, by name."""
     was_maybe_handled: bool
-    """Whether it has been a dead letter as an old copy that may have been handled."""
+    """Whether it has been a dead letter as an old copy that may have been handled, or for an ended transaction."""
 
 
 def find_doubt(reason: str, calls: Mapping[str, str]) -> str | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 
 from bothends.core.on_dead import Precedents
+from bothends.errors import HandlerEndedTransaction
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
@@ -19,6 +20,7 @@ ON_DEAD = "(on_dead)"
 _DEADLINE = "(deadline)"
 RESERVED_NAMES = (ON_DEAD, _DEADLINE)
 """The rows in ``effects`` that are no outside calls."""
+_ENDED = HandlerEndedTransaction.__name__
 _OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 _ROW = f"{_OF_MESSAGE} and name = '{ON_DEAD}'"
 _UNIQUE = "consumer, message_id, source, name"
@@ -89,10 +91,12 @@ def read_precedents(texts: SqlTexts, consumer: int, name: Name) -> Steps[Precede
         f"from {{s}}.effects where {_OF_MESSAGE} and name not in ('{ON_DEAD}', '{_DEADLINE}') order by name",
         **message,
     )
-    copies = yield texts.sql(
-        f"select 1 from {{s}}.dead_letters where {_OF_MESSAGE} and reason = 'maybe_handled' and attempts = 0 limit 1", **message
+    letters = yield texts.sql(  # a handler may give these reasons too, but with an attempt and another error
+        f"select 1 from {{s}}.dead_letters where {_OF_MESSAGE} and (reason = 'maybe_handled' and attempts = 0 "
+        f"or reason = 'transaction_ended' and substr(error, 1, {len(_ENDED)}) = '{_ENDED}') limit 1",
+        **message,
     )
-    return Precedents({name: state for name, state in calls.rows}, bool(copies.rows))
+    return Precedents({name: state for name, state in calls.rows}, bool(letters.rows))
 
 
 def close(texts: SqlTexts, consumer: int, name: Name, state: CallState) -> Steps[None]:
