@@ -63,6 +63,24 @@ def test_other_retries_still_happen_and_a_day_ends_the_wait():
         assert [one.reason for one in harness.advance(timedelta(days=1)).settle().dead] == ["transient", "unavailable"]
 
 
+def test_the_run_of_a_job_waits_and_then_the_missed_ones_follow():
+    is_down = [True]
+    planned = []
+    service = Service("billing")
+
+    @service.job("export", cron="0 * * * *", missed="all", retry=Retry(attempts=1))
+    def export(run):
+        if is_down[0]:
+            raise Unavailable("archive")
+        planned.append(run.planned)
+
+    with Harness(service) as harness:
+        assert (harness.advance(timedelta(hours=3)).settle().dead, planned) == ([], [])
+        is_down[0] = False
+        harness.settle()
+    assert [one - planned[0] for one in planned] == [timedelta(hours=hours) for hours in range(3)]
+
+
 def test_the_explorer_names_a_system_that_never_answers():
     def label(packed):
         raise Unavailable("carrier")
