@@ -228,6 +228,18 @@ def test_an_event_that_has_not_arrived_is_unhandled_and_then_no_loss(shop, is_lo
     )
 
 
+@only_on("sqlite")
+def test_an_unread_event_is_found_however_far_its_consumer_is_behind(shop):
+    with shop.working():
+        shop.write("bob", OTHER)
+        shop.wait_for("inbox")
+    with shop.working(workers=False):
+        for key in (KEY, "bob", "bob"):
+            shop.write(key, SECRET if key == KEY else OTHER)
+    shop.shelf.sql("delete from {s}.kept")
+    assert states(shop.erase(KEY, "--newest", "1", status=1)["unhandled"]) == ["unread"]
+
+
 # Relays and workers
 
 

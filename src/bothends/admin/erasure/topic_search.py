@@ -61,9 +61,14 @@ class TopicSearch:
             return []
 
     def _new_pages(self, broker: Broker, newest: int) -> Iterable[list[Record]]:
-        for lag in broker.lag(_GROUP, [self.topic]):
+        """Begins ``newest`` records before the end, or earlier if a consumer has yet to read those."""
+        lags = broker.lag(_GROUP, [self.topic])
+        is_long = any(lag.partition not in self._read_until and lag.back(lag.high, newest) > lag.low for lag in lags)
+        positions = self._read_positions(self.readers if is_long else ())
+        for lag in lags:
             if lag.partition not in self._read_until:
-                self._read_until[lag.partition] = lag.back(lag.high, newest)
+                unread = [position for (_, partition), position in positions.items() if partition == lag.partition]
+                self._read_until[lag.partition] = min([lag.back(lag.high, newest), *unread])
                 self.is_cut |= self._read_until[lag.partition] > lag.low
             for page in pages(broker, self.topic, lag.partition, max(lag.low, self._read_until[lag.partition]), lag.high):
                 yield page
@@ -86,10 +91,14 @@ class TopicSearch:
         self.has_key |= bool(names)
         return names
 
-    def _find_unread(self) -> list[Arrival]:
-        positions = {
+    def _read_positions(self, readers: Iterable[Reader]) -> dict[tuple[Reader, int], int]:
+        """Returns the next offset of each consumer in each partition; -1 if it has stored none."""
+        return {
             (reader, lag.partition): lag.position
-            for reader in {arrival.reader for _, arrival in self._arrivals}
+            for reader in readers
             for lag in self.console.broker(reader.declared.service).lag(reader.row.group, [self.topic])
         }
+
+    def _find_unread(self) -> list[Arrival]:
+        positions = self._read_positions({arrival.reader for _, arrival in self._arrivals})
         return [one for origin, one in self._arrivals if origin.offset >= positions.get((one.reader, origin.partition), -1)]
