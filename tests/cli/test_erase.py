@@ -240,6 +240,13 @@ def test_an_unread_event_is_found_however_far_its_consumer_is_behind(shop):
     assert states(shop.erase(KEY, "--newest", "1", status=1)["unhandled"]) == ["unread"]
 
 
+@only_on("sqlite")
+def test_a_letter_that_was_given_up_is_not_said_to_be_handled(shop):
+    letter = shop.shelf.letter(consumer="shop.mail")
+    shop.erase("k1", "--unhandled")
+    assert f"Dead letter {letter} was closed" in shop.cli("dead", "show", str(letter))
+
+
 # Relays and workers
 
 

@@ -71,6 +71,7 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
         "headers": [[name, _text(value)] for name, value in headers],
         "ended": f"{changed_at}: {lapse}" if lapse else _ended(letter, changed_at),
         "closed_late": lapse is not None,
+        "erased": letter.error == erased.ERROR,
         "history": json.loads(history),
         "hash": hex_of(hash_),
         "edited_hash": hex_of(edited),

@@ -118,7 +118,7 @@ def print_letter(
         )
         options = f" --consumer {letter['consumer']}{options}"
     said = {"open": "is open", "done": "was handled", "redriven": "runs again", "discarded": "was discarded"}
-    said |= {"done": "was closed"} if letter.get("closed_late") else {}
+    said |= {"done": "was closed"} if letter.get("closed_late") or letter.get("erased") else {}
     paint(
         f"Dead letter {{}} [bold]{said.get(letter['state'], letter['state'])}[/]: {{}}{{}}",
         letter["id"],
