@@ -16,7 +16,7 @@ from bothends.admin.erasure import give_up, removal
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.codecs import erased
 from bothends.core.lanes import LANES, lane
-from bothends.errors import Blame, NoResult, PublishError
+from bothends.errors import Blame, ConfigError, NoResult, PublishError
 from bothends.stores import received_manifests
 from bothends.stores.common import tasks
 from bothends.stores.operations import key_search
@@ -409,6 +409,30 @@ def test_a_publication_of_all_tables_is_met_before_anything_changes(shop):
     for statement in " ".join(shop.cli.err.split()).rpartition("once: ")[2].split("; "):
         shop.shelf.sql(statement)
     assert shop.erase(KEY, "--unhandled")["erased"]
+
+
+def leave_to_debezium(shop, key):
+    shop.shelf.sql("create table {s}.debezium_outbox (topic text, key bytea, source bytea, id bytea)")
+    shop.shelf.sql("insert into {s}.debezium_outbox values ('customers', :key, 'shop', 'e1')", key=key)
+    shop.shelf.sql("insert into {s}.meta (name, value) values ('debezium', '0')")
+
+
+@only_on(POSTGRESQL)
+@pytest.mark.parametrize(("key", "typed"), [(b"7", "7"), (None, "e1")], ids=["by its key", "by its id"])
+def test_an_event_that_waits_for_debezium_is_unhandled(shop, key, typed):
+    leave_to_debezium(shop, key)
+    assert "Debezium has it" in shop.erase(typed, "--unhandled", status=1)["unhandled"][0]["stuck"]
+    assert shop.erase("e1" if key else "7")["erased"]
+
+
+@only_on(POSTGRESQL)
+def test_a_role_that_cannot_read_what_waits_for_debezium_is_told_the_right_that_it_lacks(shop):
+    leave_to_debezium(shop, b"7")
+    shop.shelf.sql("grant usage on schema bothends to pg_monitor")
+    shop.shelf.sql("grant select on {s}.meta to pg_monitor")
+    shop.shelf.sql("set role pg_monitor")
+    with pytest.raises(ConfigError, match=r"grant select on \S*debezium_outbox\S* to pg_monitor"):
+        run(key_search.waiting_for_debezium(shop.store.admin, b"7"), shop.shelf.connection)
 
 
 # What it cannot reach

@@ -16,6 +16,7 @@ import msgspec
 from bothends.codecs import erased
 from bothends.core.display import shown
 from bothends.core.start_markers import Call
+from bothends.errors import ConfigError
 from bothends.message import Record
 from bothends.stores import Store, meta
 from bothends.stores.common.held import FIELDS
@@ -228,10 +229,20 @@ def task_calls(admin: AdminSteps, id: str) -> Steps[list[tuple[str, str]]]:
 
 
 def waiting_for_debezium(admin: AdminSteps, key: bytes) -> Steps[list[tuple[str, str, str]]]:
-    """Returns topic, source and id of events that Debezium has not confirmed. An outbox without its mark has none."""
+    """Returns topic, source and id of events that Debezium has not confirmed, and that have this key, or no key and this id.
+    An outbox without its mark has none. Raises ConfigError if this role cannot read them."""
     if not admin.dialect.has_log or not (yield admin.sql("select 1 from {s}.meta where name = :row", row=meta.DEBEZIUM)).rows:
         return []
-    found = yield admin.sql(f"select topic, source, id from {{s}}.debezium_outbox where key = :key limit {ROWS_READ}", key=key)
+    table = admin.table("debezium_outbox")
+    rights = yield admin.sql("select has_table_privilege(:table, 'select'), quote_ident(current_user)", table=table)
+    [(may_read, role)] = rights.rows
+    if not may_read:
+        raise ConfigError(
+            f"this role cannot see what waits for Debezium; let the tables' owner run: grant select on {table} to {role}"
+        )
+    found = yield admin.sql(
+        f"select topic, source, id from {{s}}.debezium_outbox where coalesce(key, id) = :key limit {ROWS_READ}", key=key
+    )
     return [(topic, bytes(source or b"").decode(), bytes(id or b"").decode()) for topic, source, id in found.rows]
 
 
