@@ -112,7 +112,7 @@ def test_no_table_and_no_file_has_the_content_of_an_erased_key(shop):
     assert shop.shelf.sql("select state from {s}.effects where message_id = 'handled'") == [("completed",)]
 
     after = shop.tables()
-    assert "no table has anything of key anna@example.org" in shop.cli("erase", "--key", KEY)
+    assert "found nothing of key anna@example.org" in shop.cli("erase", "--key", KEY)
     assert shop.tables() == after
 
 
@@ -453,6 +453,19 @@ def test_the_end_of_the_brokers_records_is_that_of_their_topic(bothends, url):
         erased_at = shop.shelf.one("select at from {s}.audit where verb = 'erase'").astimezone(UTC)
     assert (datetime.fromisoformat(records_of(done)["until"]) - erased_at).days == 16
     assert any("old row versions" in one["what"] for one in done["out_of_reach"])
+
+
+@only_on("sqlite")
+def test_it_says_that_a_queue_cannot_be_searched(shop, monkeypatch):
+    def unsearched():
+        return {one["topic"] for one in shop.erase(KEY)["out_of_reach"] if "cannot be searched" in one["what"]}
+
+    with shop.working():
+        shop.write("bob", OTHER)
+        shop.wait_for("inbox")
+    assert unsearched() == set()
+    monkeypatch.setattr("bothends.admin.erasure.topic_search.queue_of", lambda topic: topic)
+    assert "customers" in unsearched()
 
 
 @only_on("sqlite")

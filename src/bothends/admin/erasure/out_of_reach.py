@@ -50,6 +50,12 @@ def _of_topic(search: KeySearch, topic: TopicSearch, at_s: float) -> Iterator[Pl
     name = topic.topic
     if topic.is_cut:
         yield Place(f"results and replies of older events in {name}", "until purged; --newest reads further back", name)
+    if topic.readers and not topic.is_log and topic.error is None:
+        yield Place(
+            f"events in {name} that no table has any more, since a queue cannot be searched",
+            "those that wait are still handled, and results stay until purged; outbox_keep prevents both",
+            name,
+        )
     may_have_key = topic.has_key or topic.is_cut or not topic.is_log or name in search.topics_of_rows
     if may_have_key and not topic.is_missing:
         lasts, keep_s = _retention(topic)
