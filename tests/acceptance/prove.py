@@ -46,7 +46,6 @@ def main() -> int:
     parser.add_argument("--pg", type=int, choices=(15, 18), default=15)
     parser.add_argument("--seconds", type=float, help="length of the load, where the case has one")
     parser.add_argument("--count", type=int, help="how many timers or events, where the case has a choice")
-    parser.add_argument("--events", type=int, help="number of events, where the case has a choice")
     parser.add_argument("--seed", type=int, help="of a soak: which faults are drawn")
     parser.add_argument("--source", choices=("wal", "message"), help="what relays read, where the case has a choice")
     parser.add_argument("--outbox-keep", action="store_const", const=True, help="of a soak: keep events; an alarm fails it")
@@ -61,7 +60,6 @@ def main() -> int:
 
     given = {"seconds": options.seconds, "seed": options.seed, "source": options.source, "outbox_keep": options.outbox_keep}
     given["count"] = options.count
-    given["events"] = options.events
     found = prove(options.pg, tell, **{name: value for name, value in given.items() if value is not None})
     print(json.dumps({"case": options.case, "pg": options.pg, "seconds": round(time.monotonic() - began, 1), **found}))
     return 0 if found["ok"] else 1

@@ -90,8 +90,8 @@ class _Killer:
             self._next_at = time.monotonic() + KILL_EVERY_S * self._draw.uniform(0.5, 1.5)
 
 
-def prove(pg: int, tell: Callable[[str], None], seconds: float = 600.0, events: int = 20_000, seed: int = 0) -> dict[str, Any]:
-    keys = max(1, events // EVENTS_PER_KEY)
+def prove(pg: int, tell: Callable[[str], None], seconds: float = 600.0, count: int = 20_000, seed: int = 0) -> dict[str, Any]:
+    keys = max(1, count // EVENTS_PER_KEY)
     with (
         _serving() as provider,
         ground(pg, keys=keys, told=tell, PROVE_PROVIDER=f"http://127.0.0.1:{provider.server_port}") as here,
@@ -102,13 +102,13 @@ def prove(pg: int, tell: Callable[[str], None], seconds: float = 600.0, events: 
         here.until("the first events are done", here.settled)
         killer = _Killer(workers, seed)
         provider.is_down = True
-        _write_during_outage(here, provider, killer, seconds=seconds, events=events, keys=keys)
+        _write_during_outage(here, provider, killer, seconds=seconds, events=count, keys=keys)
         waiting = here.waiting()
         provider.is_down = False
         before = _count_effects(here)
         noticed_s = here.until("the recovery is noticed", lambda: _count_effects(here) > before)
         tell(f"the provider is back, which was noticed after {noticed_s:.1f} s")
-        drained_s = _drain(here, killer, WARM_UP + events)
+        drained_s = _drain(here, killer, WARM_UP + count)
         found = audit(here)
         figures = _audit_provider(here, provider) | {"dead_letters": len(here.dead())}
     return {
