@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -10,6 +11,8 @@ from bothends.handling.transactions import line_waker
 from bothends.handling.transactions.delivery import Waiting
 from bothends.handling.transactions.gates import Gate, LineRoom
 from bothends.handling.transactions.line_waker import LineWaker
+from bothends.stores.schema import apply
+from tests.worker.conftest import Desk, prepared
 
 
 class Door(Gate):
@@ -96,3 +99,11 @@ def test_what_waits_goes_on_without_its_gate_and_after_a_day_without_being_woken
     assert desk.deliver(desk.record("b", "b"), runner=with_gate) == ["parked"]
     with_gate.close()
     assert desk.retry_keys(forward_s=86_401) == [("b", "processed")]
+
+
+def test_tables_that_are_taken_back_let_waiting_keys_go_on(tmp_path):
+    with closing(Desk(prepared(f"sqlite:///{tmp_path}/a.db"))) as desk:
+        behind(Door("a"), desk)
+        desk.deliver(desk.record("a"))
+        apply(desk.store, 10)
+        assert len(desk.run(desk.store.inbox.lease_due(desk.config.number, "old", lease_s=60, most=1))) == 1

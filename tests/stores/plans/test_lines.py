@@ -1,0 +1,66 @@
+"""What workers ask of lines reads no more because a line is long, or because there are many."""
+
+from contextlib import closing
+
+import pytest
+
+from bothends.handling.transactions.line_waker import LINES_MAX
+from bothends.stores import open_store, schema
+from bothends.stores.common.limits import read_slots
+from bothends.stores.inbox_types import Lease
+from bothends.stores.rows import OrderingKey
+from bothends.stores.steps import run
+from tests.stores.plans import filling, meter
+from tests.stores.plans.test_recurring import BLOCKS_MAX, ROWS, ROWS_MAX, STEPS_MAX
+
+WAITING = filling.ROWS["blocked_keys"][0] | {"state": "'waiting'", "turn": "g"}
+FILLING = [
+    ("blocked_keys", WAITING | {"line": "'long'"}),
+    ("blocked_keys", WAITING | {"line": "'short' || g", "topic": "'other'"}),
+    ("parked", filling.ROWS["parked"][0] | {"reason": "'waiting'"}),
+    ("limit_counters", {"name": "'short' || g", "slot_at": "0", "expires": "0"}),
+]
+
+
+def ask_as_a_worker(store):
+    inbox, key = store.inbox, OrderingKey("orders", True, b"k1")
+    with closing(store.connect()) as connection:
+        assert len(run(inbox.list_lines(1, after="", most=LINES_MAX), connection)) == LINES_MAX
+        assert run(inbox.first_turns(1, ["long", "none"]), connection).keys() == {"long"}
+        for steps in (
+            inbox.wake_lines(1, {"long": 5, "short7": 5}),
+            inbox.count_in_lines(1, ["long"], 100),
+            inbox.measure(1, 100_000),
+            store.hosts.look([1]),
+            inbox.leave_line(1, Lease(key, "waiting", 0)),
+            inbox.return_to_line(1, Lease(key, "waiting", 0), "long", last=True),
+            inbox.join_lines(1, {key: "long"}),
+            read_slots(store.admin, ["short7"]),
+            inbox.lock_counters(["short7"]),
+            inbox.store_slots({"short7": (1.0, 2.0)}),
+        ):
+            run(steps, connection)
+
+
+@pytest.fixture(params=[pytest.param("postgresql", marks=pytest.mark.needs("postgresql")), "sqlite"])
+def store(request, tmp_path):
+    store = open_store(f"sqlite:///{tmp_path}/a.db" if request.param == "sqlite" else request.getfixturevalue("pg_database"))
+    schema.apply(store)
+    with closing(store.connect()) as connection:
+        run(store.inbox.register(name="a.b", service="a", owner="", start_at="earliest", topics=["orders"]), connection)
+        for table, columns in FILLING:
+            filling.add_rows(store, connection, table, columns, ROWS, full=1)
+    return store
+
+
+def test_no_statement_about_lines_reads_more_from_full_tables(store):
+    for statistics in (False, True):
+        if statistics:
+            with closing(store.connect()) as connection:
+                connection.execute(store.admin.change("analyze"))
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            reads = meter.record(monkeypatch)
+            ask_as_a_worker(store)
+        assert reads
+        costly = [one for one in reads if one.blocks > BLOCKS_MAX or one.rows > ROWS_MAX or one.steps > STEPS_MAX]
+        assert not costly, f"{statistics=}\n" + "\n".join(map(str, costly))
