@@ -64,3 +64,14 @@ def test_no_statement_about_lines_reads_more_from_full_tables(store):
         assert reads
         costly = [one for one in reads if one.blocks > BLOCKS_MAX or one.rows > ROWS_MAX or one.steps > STEPS_MAX]
         assert not costly, f"{statistics=}\n" + "\n".join(map(str, costly))
+
+
+@pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+def test_waking_the_only_line_is_not_planned_as_reading_a_share_of_it(store):
+    """A plan that seems costly is compiled at each execution, however little it reads."""
+    with closing(store.connect()) as connection:
+        connection.execute(store.admin.change("delete from {s}.blocked_keys where line <> 'long'"))
+        connection.execute(store.admin.change("analyze"))
+        statement = next(store.inbox.wake_lines(1, {"long": 1}))
+        [([explained],)] = connection.execute(statement._replace(text=f"explain (format json) {statement.text}")).rows
+    assert explained["Plan"]["Total Cost"] < 100_000, "the default of jit_above_cost"

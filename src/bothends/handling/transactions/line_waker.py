@@ -7,14 +7,13 @@ from typing import NamedTuple
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.gates import LineRoom
+from bothends.stores.common.lines import WOKEN_MAX
 from bothends.stores.steps import Steps
 
 __all__ = ["LINES_MAX", "WOKEN_MAX", "LineWaker", "Woken"]
 
 LINES_MAX = 200
 """Lines that one call looks at. The next call goes on behind them."""
-WOKEN_MAX = 128
-"""Most keys of one line that are due at a time, so that other lines and retries get their turn."""
 _AGAIN_S = 0.05
 _WITHOUT_GATE = LineRoom(WOKEN_MAX, _AGAIN_S)
 

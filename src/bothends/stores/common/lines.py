@@ -11,10 +11,12 @@ from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["ASLEEP_S", "IN_LINE", "NAMED_LINES", "FirstTurns", "LineSteps"]
+__all__ = ["ASLEEP_S", "IN_LINE", "NAMED_LINES", "WOKEN_MAX", "FirstTurns", "LineSteps"]
 
 ASLEEP_S = 86_400.0
 """Seconds after which a key in a line is due although nobody has woken it. So workers that know no lines run it too."""
+WOKEN_MAX = 128
+"""Most keys of one line that are due at a time, so that other lines and retries get their turn."""
 IN_LINE = "consumer = :consumer and state = 'waiting' and line is not null"
 """The condition of the index of lines."""
 _FIRST_POSITION = f"(select position from {{s}}.parked where {KEY} order by position limit 1)"
@@ -99,8 +101,8 @@ class LineSteps(ParkingSteps):
         return {line: FirstTurns(first, asleep) for line, first, asleep in found.rows if first is not None}
 
     def wake_lines(self, consumer: int, counts: Mapping[str, int]) -> Steps[list[OrderingKey]]:
-        """Alone. Sees to it that so many of each line's first keys are due, and returns those that were not. Skips keys that
-        a transaction has locked. May be repeated, by any number of workers."""
+        """Alone. Sees to it that so many of each line's first keys are due, at most ``WOKEN_MAX``. Returns those that were not.
+        Skips keys that a transaction has locked. May be repeated, by any number of workers."""
         woken = []
         asleep = (
             f"select topic, key, keyed from (select topic, key, keyed, next_at from {{s}}.blocked_keys where {IN_LINE} "

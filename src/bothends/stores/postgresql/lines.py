@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from bothends.stores.common.lines import ASLEEP_S, IN_LINE, LineSteps
+from bothends.stores.common.lines import ASLEEP_S, IN_LINE, WOKEN_MAX, LineSteps
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
@@ -19,12 +19,15 @@ _JOIN = """
         where p.consumer = :consumer and p.topic = n.topic and p.key = n.key and p.keyed = n.keyed order by p.position limit 1)
     from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :lines::text[]) n (topic, keyed, key, line)
     on conflict do nothing"""
-# The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many.
+# The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many. Without the
+# constant limit the planner expects a tenth of the line, and compiles the statement at each execution.
 _WAKE = f"""
     update {{s}}.blocked_keys set next_at = {{now}} where ctid = any(array(
         select (select b.ctid from {{s}}.blocked_keys b where b.ctid = head.place {{skip}})
         from {{rows:counts name text, most int}} cross join lateral (
-            select ctid as place, next_at from {{s}}.blocked_keys where {IN_LINE} and line = counts.name
+            select * from (
+                select ctid as place, next_at, turn from {{s}}.blocked_keys where {IN_LINE} and line = counts.name
+                order by turn limit {WOKEN_MAX}) few
             order by turn limit counts.most) head
         where head.next_at > {{now}}))
     returning topic, keyed, key"""
