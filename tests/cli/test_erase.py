@@ -145,8 +145,10 @@ def test_an_erased_event_never_comes_back_and_later_ones_flow(shop):
 
 @only_on("sqlite")
 def test_a_command_that_is_killed_before_any_transaction_is_completed_by_the_next(shop, monkeypatch):
-    """Without the broker's records, only the rows tie ids to the key."""
+    """Without the broker's records, and without digests, only the messages' own rows tie ids to the key."""
     plant(shop)
+    for table in ("effects", "inbox", "requests"):
+        shop.shelf.sql(f"update {{s}}.{table} set key_digest = null")
     monkeypatch.setattr("bothends.admin.erasure.topic_search.pages", lambda *_: ())
     driver = shop.shelf.connection.driver
     transact = Database.transact
@@ -347,6 +349,74 @@ def test_a_resend_and_an_erasure_do_not_mix_events_up(shop, monkeypatch):
 
 
 # Which rows
+
+
+def test_results_errors_and_replies_are_found_after_their_events_have_gone(shop, monkeypatch):
+    with shop.working():
+        for key, text in ((KEY, SECRET), ("bob", OTHER)):
+            shop.write(key, text)
+            shop.service.ask(shop.code.Greet(key, text), reply=shop.code.Greeting, timeout_s=HANG_S)
+        shop.write(KEY, SECRET, "unknown")
+        shop.wait_for("dead_letters")
+    for rows in ("outbox where topic <> 'shop.replies'", "kept", "dead_letters", "blocked_keys"):
+        shop.shelf.sql(f"delete from {{s}}.{rows}")
+    monkeypatch.setattr("bothends.admin.erasure.topic_search.pages", lambda *_: ())
+    monkeypatch.setattr(key_search, "ROWS_READ", 1)
+    others = shop.tables_with(OTHER)
+    assert {"effects", "inbox", "requests"} <= others == shop.tables_with(SECRET)
+
+    assert shop.erase(KEY, "--topic", "moves")["rows"] == []
+    shop.erase(KEY, "--topic", "customers")
+    assert shop.tables_with(SECRET) == others - {"effects"}
+    shop.shelf.sql("update {s}.requests set key_digest = null")  # the receiver's row is enough
+    shop.erase(KEY)
+    assert (shop.tables_with(SECRET), shop.tables_with(OTHER)) == (set(), others)
+
+
+@only_on("sqlite")
+def test_a_caller_finds_its_reply_without_the_receivers_rows(shop, monkeypatch):
+    with shop.working():
+        shop.service.ask(shop.code.Greet(KEY, SECRET), reply=shop.code.Greeting, timeout_s=HANG_S)
+    for table in ("kept", "inbox"):
+        shop.shelf.sql(f"delete from {{s}}.{table}")
+    monkeypatch.setattr("bothends.admin.erasure.topic_search.pages", lambda *_: ())
+    assert [row["table"] for row in shop.erase(KEY)["rows"]] == ["requests"]
+    assert shop.tables_with(SECRET) == set()
+
+
+def test_the_audit_row_of_a_cancelled_timer_loses_its_name(shop):
+    for key in (KEY, "bob"):
+        with shop.transaction() as tx:
+            shop.service.timers.set(tx, shop.code.Wrote(key, ""), name=f"remind {key}", after=timedelta(days=1))
+        shop.cli("scheduled", "cancel", "--timer", f"remind {key}", "--yes", "--reason", f"{key} has left")
+    assert shop.erase(KEY, "--topic", "moves")["rows"] == []
+    shop.erase(KEY)
+    assert (shop.tables_with(KEY), shop.tables_with("remind bob")) == (set(), {"audit"})
+
+
+@only_on("sqlite")
+def test_a_topic_leaves_the_audit_rows_of_other_topics(shop):
+    with shop.working():
+        shop.add(shop.code.Moved("bob", OTHER, 1))
+        shop.wait_for("inbox")
+    shop.cli("keys", "advance", KEY, "--to", "1", "--consumer", "addresses", "--yes", "--reason", SECRET)
+    shop.erase(KEY, "--topic", "customers")
+    assert shop.tables_with(SECRET) == {"audit"}
+    shop.erase(KEY, "--topic", "moves")
+    assert shop.tables_with(SECRET) == set()
+
+
+@only_on("sqlite")
+def test_a_result_that_an_operator_has_typed_and_then_replaced_leaves_its_job(shop):
+    with shop.working():
+        shop.write(KEY, "hello", "unknown")
+        shop.wait_for("dead_letters")
+        letter = str(shop.shelf.one("select id from {s}.dead_letters"))
+        shop.cli("dead", "redrive", letter, "--effect", f'send=done:["{SECRET}"]', "--yes", "--wait", status=1)
+        shop.cli("dead", "redrive", letter, "--effect", 'send=done:"sent"', "--yes", "--wait")
+    assert "redrive_jobs" in shop.tables_with(SECRET)
+    shop.erase(KEY)
+    assert shop.tables_with(SECRET) == set()
 
 
 def test_a_topic_narrows_it_and_takes_its_dead_letters_copies_along(shop):

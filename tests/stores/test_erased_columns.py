@@ -13,7 +13,7 @@ _EVENT = "id source type topic key body content_type time version attributes hea
 _RECORD = "topic type record_log record_partition record_offset timestamp_ms position attempts crashes redrives"
 
 ERASED = {
-    "audit": "target reason",
+    "audit": "target reason detail",
     "blocked_keys": "consumer topic keyed key state next_at epoch lease_until worker since line turn",
     "dead_letters": "body headers error history key record_key keyed",
     "delayed": f"{_EVENT} seq lane deliver_at",
@@ -45,14 +45,18 @@ STAYS = {
         "runs": "messages",
         "tasks": "id source",
     },
+    "digests of keys, by which an erasure finds these rows": {
+        "effects": "key_digest",
+        "inbox": "key_digest",
+        "requests": "key_digest",
+    },
     "the key and its version, without which later versions would wait": {"sequences": "consumer topic key reached"},
     "digests of keys and of the values of limits, which end by themselves": {
         "limit_counters": "name",
         "outages": "keys probe",
         "runs": "slots",
     },
-    "what bothends says about ids, names of timers, counts and its own faults, and never quotes a message": {
-        "audit": "detail",
+    "what bothends says about ids, counts and its own faults, and never quotes a message": {
         "meta": "name value",
         "redrive_jobs": "refusals request",
         "relays": "detail reason",

@@ -270,5 +270,6 @@ def advance(admin: AdminSteps, consumer: str, key: bytes, version: int, actor: A
     if version <= before:
         raise Refused(f"key {shown(key)} has reached version {before} already; give a higher one")
     yield from sequences.advance(row.id, {entity: version})
-    yield from audit(admin, actor, "keys advance", f"key {shown(key)} of {consumer}", {"from": before, "to": version})
+    detail = {"topic": entity.topic, "from": before, "to": version}
+    yield from audit(admin, actor, "keys advance", f"key {shown(key)} of {consumer}", detail)
     return before

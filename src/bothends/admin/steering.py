@@ -11,6 +11,7 @@ from typing import Any, Literal, NamedTuple
 
 from bothends.admin.console import Database
 from bothends.admin.scheduled import version_of
+from bothends.core.key_digests import key_digest
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import rfc3339
 from bothends.repairs.audit import TEXT_MAX, Actor, audit
@@ -115,6 +116,7 @@ def _target(event_id: str) -> str:
 
 def _record(admin: AdminSteps, actor: Actor, verb: str, entry: Entry) -> Steps[None]:
     detail = {"source": entry.source, "name": entry.name, "timer": entry.timer, "due_at": rfc3339(entry.due_s)}
+    detail["key_digest"] = key_digest(entry.key, entry.topic, id=entry.id).hex()
     yield from audit(admin, actor, f"scheduled {verb}", _target(entry.id), detail)
 
 

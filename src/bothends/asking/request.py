@@ -17,6 +17,7 @@ from bothends.codecs.requests import DEADLINE, FAILED, REPLY_TO, WAITING, Failed
 from bothends.contexts import RUNNING
 from bothends.core.command_texts import argument
 from bothends.core.content_hash import content_hash
+from bothends.core.key_digests import key_digest
 from bothends.errors import ConfigError, EffectNotAllowed, InvalidEvent, ReplyTimeout, RequestFailed, Undecodable
 from bothends.events import describe
 from bothends.message import Message
@@ -95,7 +96,8 @@ class Request:
         """Inside. Records the request and adds it to the outbox. If its id is known, returns the stored reply instead.
         ``ahead_s`` says how far a test has moved the receiver's clock."""
         values: dict[str, Any] = {"type": self._row.type, "hash": self._hash, "timeout_s": self._until_s - time.monotonic()}
-        deadline = yield from add_request(store.admin, self.source, self.id, **values)
+        digest = key_digest(self._row.key, self._row.topic, id=self.id)
+        deadline = yield from add_request(store.admin, self.source, self.id, **values, key_digest=digest)
         if deadline is None:
             return (yield from ask_again(store.admin, self.source, self.id, **values))
         deadline = (datetime.fromisoformat(deadline) + timedelta(seconds=ahead_s)).isoformat()

@@ -130,7 +130,7 @@ def _describe_outcome(target: Target, survey: Survey, given_up: int, *, dry_run:
     named = f"key {shown(target.key)}" + (f" of {target.topic}" if target.topic else "")
     rows = amount(survey.counts().total(), "row")
     if not survey.counts() and not survey.unhandled:
-        return f"found nothing of {named}: it is spelled otherwise, erased already, or its events have left tables and topics"
+        return f"found nothing of {named}: it is spelled otherwise, erased already, or purged"
     giving_up = f", and {amount(given_up, 'unhandled message')} given up" if given_up else ""
     if late := len(survey.unhandled) - given_up:
         giving_up += f"; too late for {amount(late, 'message')}, published or handled meanwhile"

@@ -25,8 +25,8 @@ _OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 _ROW = f"{_OF_MESSAGE} and name = '{ON_DEAD}'"
 _UNIQUE = "consumer, message_id, source, name"
 _INSERT = (
-    "insert into {s}.effects as e (consumer, source, message_id, name, state, key, result) "
-    f"values (:consumer, :source, :id, '{ON_DEAD}', 'not_sent', '', cast(:failure as {{type:blob}}))"
+    "insert into {s}.effects as e (consumer, source, message_id, name, state, key, result, key_digest) "
+    f"values (:consumer, :source, :id, '{ON_DEAD}', 'not_sent', '', cast(:failure as {{type:blob}}), :key_digest)"
 )
 
 Name = tuple[str, str]
@@ -42,16 +42,17 @@ class CallState(enum.Enum):
     """The handler's transaction may have been committed, which no later run can rule out."""
 
 
-def write_due(texts: SqlTexts, consumer: int, name: Name, failure: bytes) -> Steps[None]:
+def write_due(texts: SqlTexts, consumer: int, name: Name, failure: bytes, key_digest: bytes) -> Steps[None]:
     """Alone. Stores the cause of a dead letter before its call, unless the row is closed. May be repeated."""
     yield from texts.upsert(
         _INSERT,
         unique=_UNIQUE,
-        update="result = excluded.result, changed_at = {now} where e.state = 'not_sent'",
+        update="result = excluded.result, key_digest = excluded.key_digest, changed_at = {now} where e.state = 'not_sent'",
         consumer=consumer,
         source=name[0],
         id=name[1],
         failure=failure,
+        key_digest=key_digest,
     )
 
 
@@ -78,6 +79,7 @@ def lock(texts: SqlTexts, consumer: int, name: Name) -> Steps[CallState]:
         source=name[0],
         id=name[1],
         failure=None,
+        key_digest=None,
     )
     return CallState(found.rows[0][0])
 

@@ -30,10 +30,15 @@ class RequestFailure(NamedTuple):
     error: str
 
 
-def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: bytes) -> Steps[None]:
+def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: bytes, key_digest: bytes) -> Steps[None]:
     """Inside. Writes the encoded reply into the request's inbox row."""
     yield texts.change(
-        f"update {{s}}.inbox set result = :result {_ROW}", consumer=consumer, source=name[0], id=name[1], result=result
+        f"update {{s}}.inbox set result = :result, key_digest = :key_digest {_ROW}",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+        result=result,
+        key_digest=key_digest,
     )
 
 

@@ -40,7 +40,7 @@ def out_of_reach(search: KeySearch, *, has_erased: bool) -> list[Place]:
             places.append(Place(f"events of {service.name} that wait in the write-ahead log", "a relay still publishes them"))
     return [
         *places,
-        Place("results of ctx.once, inbox results and replies whose event no row or record has", "until they are purged"),
+        Place("results of inbox.add, and those of earlier releases, whose event no row or record has", "until they are purged"),
         Place("backups, replicas' archives, logs and traces", "by their own retention"),
         Place("your own tables, events with other keys, and other applications' databases", "until you erase them there"),
     ]
@@ -49,11 +49,15 @@ def out_of_reach(search: KeySearch, *, has_erased: bool) -> list[Place]:
 def _of_topic(search: KeySearch, topic: TopicSearch, at_s: float) -> Iterator[Place]:
     name = topic.topic
     if topic.is_cut:
-        yield Place(f"results and replies of older events in {name}", "until purged; --newest reads further back", name)
+        yield Place(
+            f"results of inbox.add and of earlier releases for older events in {name}",
+            "until purged; --newest reads further back",
+            name,
+        )
     if topic.readers and not topic.is_log and topic.error is None:
         yield Place(
             f"events in {name} that no table has any more, since a queue cannot be searched",
-            "those that wait are still handled, and results stay until purged; outbox_keep prevents both",
+            "those that wait are still handled; outbox_keep prevents that",
             name,
         )
     may_have_key = topic.has_key or topic.is_cut or not topic.is_log or name in search.topics_of_rows

@@ -17,6 +17,7 @@ from bothends.codecs import erased, manifests
 from bothends.codecs.cloudevents import is_name
 from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
 from bothends.core.display import shown
+from bothends.core.key_digests import key_digest
 from bothends.core.lanes import LANES, lane
 from bothends.legacy.formats import as_carried
 from bothends.message import Record, RecordPosition
@@ -29,7 +30,16 @@ from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import Recorded, recorded
 from bothends.stores.operations import erased_rows, key_search
-from bothends.stores.operations.key_search import EventRow, EventTable, Part, ReceivedRow, ReceivedTable, Ref, Wanted
+from bothends.stores.operations.key_search import (
+    DigestTable,
+    EventRow,
+    EventTable,
+    Part,
+    ReceivedRow,
+    ReceivedTable,
+    Ref,
+    Wanted,
+)
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
@@ -108,6 +118,7 @@ class KeySearch:
         for database in self.databases:
             self._search_received(database, wanted, self.target.has)
             self._search_tasks(database)
+            self._search_digests(database)
         if self._requests:
             self._search_replies()
         survey.names = list(self._names)
@@ -134,6 +145,9 @@ class KeySearch:
         if (reply_to := dict(record.headers).get(REPLY_TO)) is not None:
             self._requests.update(names)
             self.topics_of_rows.add(reply_to.decode(errors="replace"))
+        self._check_size()
+
+    def _check_size(self) -> None:
         if max(len(self._names), len(self._survey.rows)) > ROWS_MAX:
             raise Refused(f"the key has more than {ROWS_MAX} events; erase one topic at a time, with --topic")
 
@@ -284,6 +298,20 @@ class KeySearch:
                 self._names[source, id] = None
                 if waits and not any(one.id == id for one in self._survey.unhandled):
                     self._survey.unhandled.append(Unhandled(database.name, "awaited", topic, id))
+
+    def _search_digests(self, database: Database) -> None:
+        """Finds the messages of results, errors and replies that have outlived them. Inboxes are large, so those of consumers
+        that are known to take no commands are left out."""
+        digest = key_digest(*self.target)
+        silent = {row.id for row, _, declared in self.console.owned(database) if declared is not None and not declared.commands}
+        places: list[tuple[DigestTable, int | None]] = [("effects", None), ("requests", None)]
+        places += [("inbox", consumer) for consumer in self.consumers[database] if consumer not in silent]
+        for table, consumer in places:
+            for part in self._scan(database, partial(key_search.digest_rows, database.store.admin, table, consumer, digest)):
+                self._names.update(dict.fromkeys(part.names))
+                if table != "effects":
+                    self._requests.update(part.names)
+                self._check_size()
 
     def _search_replies(self) -> None:
         """Replies have no key. Those that only tell a caller of the erasure have no content."""

@@ -24,6 +24,7 @@ from bothends.handling.running.spans import traced_once
 from bothends.handling.transactions.commands import Pause, Superseded
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.key_digests import digest_keys
 from bothends.handling.transactions.replies import ReplyRow, waiting_commands
 from bothends.ids import derived_id
 from bothends.stores.connection import AsyncConnection, Connection
@@ -178,7 +179,7 @@ class HandlerScope:
             raise second_reply()
         made = reply_row(answer)
         self.runner.config.consumer.service.outbox.check_reply(made)
-        self._buffer_outbox_row(ReplyRow(**asdict(made) | {"source": source, "id": id}))
+        self._buffer_outbox_row(ReplyRow(**asdict(made) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery)))
         self._replied = True
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:
@@ -249,6 +250,7 @@ class EffectsScope(HandlerScope):
             timeout_s=config.consumer.timeout_s,
             waiting=config.waiting_calls,
             retains_doubt=bool(config.consumer.on_dead_handlers),
+            key_digest=digest_keys(delivery),
         )
         delivery.unknown = self._effects.unknown
         delivery.calls = self._effects.calls

@@ -88,6 +88,8 @@ class Effects:
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
     retains_doubt: bool = False
     """Whether a repeated call that fails stays unknown, since the earlier one may have happened. ``on_dead`` relies on it."""
+    key_digest: bytes | None = None
+    """Ties the calls to the message's key, for ``bothends erase``."""
     _repeated_names: set[str] = field(default_factory=set)
     calls: OnceCalls = field(default_factory=OnceCalls)
     _used_names: set[str] = field(default_factory=set)
@@ -134,7 +136,7 @@ class Effects:
         return _decode_result(codec, made, name)
 
     def _record_call_started(self, effect: EffectKey, key: str) -> Steps[int | None]:
-        return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s)
+        return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
 
     def _refuse_call(self, effect: EffectKey, run: int, state: EffectState, refused: Exception) -> _Script:
         """Raises ``refused``, but only after the run's other calls: the handler's end would leave their outcome unknown."""

@@ -22,6 +22,7 @@ from bothends.errors import HandlerEndedTransaction, StoreUnavailable
 from bothends.handling.transactions.commands import Released
 from bothends.handling.transactions.crash_suspects import CrashSuspect
 from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.key_digests import digest_keys
 from bothends.handling.transactions.verdict import Unattributed
 from bothends.service import Handler
 from bothends.service.on_dead import HandlerFailure, count_arguments
@@ -92,7 +93,8 @@ class OnDeadCall:
         if self.is_due and not self._is_saved:
             cause = _SavedCause(self._failure, _describe_stage(self._delivery), crashes)
             config = self._config
-            yield from on_dead.write_due(config.store.admin, config.number, self._delivery.name, msgspec.json.encode(cause))
+            row = config.store.admin, config.number, self._delivery.name
+            yield from on_dead.write_due(*row, msgspec.json.encode(cause), digest_keys(self._delivery))
             self._is_saved = True
 
     def resume(self, crashes: int) -> None:

@@ -35,13 +35,15 @@ class ReplyRow(OutboxRow, frozen=True):
     """A reply among the emitted events, so that a savepoint takes it back as it does these. ``source`` and ``id`` are the
     request's."""
 
+    key_digest: bytes
+
 
 def store_replies(config: ConsumerView, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:
     """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
     for row in rows:
         if isinstance(row, ReplyRow):
             encoded = msgspec.msgpack.encode(Reply(row.type, row.version, row.body or b"", row.content_type))
-            yield from store_reply(config.store.admin, config.number, (row.source, row.id), encoded)
+            yield from store_reply(config.store.admin, config.number, (row.source, row.id), encoded, row.key_digest)
     return [row for row in rows if not isinstance(row, ReplyRow)]
 
 

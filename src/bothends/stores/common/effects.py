@@ -29,15 +29,18 @@ class EffectSteps:
     def _sql(self, text: str, effect: EffectKey, **params: Any) -> Sql:
         return self._texts.sql(text, **self._params(effect), **params)
 
-    def start(self, effect: EffectKey, *, key: str, worker: str, lease_s: float) -> Steps[int | None]:
+    def start(
+        self, effect: EffectKey, *, key: str, worker: str, lease_s: float, key_digest: bytes | None = None
+    ) -> Steps[int | None]:
         """Writes ``in_progress`` with the idempotency ``key``. Returns 1, the number of this run, or None if there is a row
-        already, of which nothing is changed."""
+        already, of which nothing is changed. ``key_digest`` is that of the message's key."""
         result = yield from self._texts.insert_new(
-            "insert into {s}.effects (consumer, source, message_id, name, state, key, worker, lease_until) "
-            "values (:consumer, :source, :message_id, :name, 'in_progress', :key, :worker, {lease:lease_s})",
+            "insert into {s}.effects (consumer, source, message_id, name, state, key, worker, lease_until, key_digest) "
+            "values (:consumer, :source, :message_id, :name, 'in_progress', :key, :worker, {lease:lease_s}, :key_digest)",
             returning="runs",
             **self._params(effect),
             key=key,
+            key_digest=key_digest,
             worker=worker,
             lease_s=lease_s,
         )

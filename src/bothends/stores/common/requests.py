@@ -15,12 +15,15 @@ __all__ = ["add_request", "ask_again", "ended_requests", "record_reply"]
 _ONE = "where id = :id and source = :source"
 
 
-def add_request(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float) -> Steps[str | None]:
+def add_request(
+    texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float, key_digest: bytes | None = None
+) -> Steps[str | None]:
     """Inside. Records a request and returns its deadline (RFC 3339). Returns None if the id is known."""
     added = yield from texts.insert_new(
-        "insert into {s}.requests (id, source, type, hash, asked_at, deadline) "
-        "values (:id, :source, :type, :hash, {now}, {in:timeout_s})",
+        "insert into {s}.requests (id, source, type, hash, asked_at, deadline, key_digest) "
+        "values (:id, :source, :type, :hash, {now}, {in:timeout_s}, :key_digest)",
         returning="{at:deadline}",
+        key_digest=key_digest,
         id=id,
         source=source,
         type=type,

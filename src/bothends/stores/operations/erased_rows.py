@@ -171,11 +171,14 @@ def erase_dead_letters(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
         "update {s}.audit set reason = '' where target {text:targets} and reason <> ''",
         targets=admin.values(f"dead letter {id}" for id in ids),
     )
+    yield from _erase_spent_decisions(admin)
 
 
 def erase_mention(admin: AdminSteps, mention: Mention) -> Steps[None]:
     """Leaves a row of ``runs`` or ``sessions`` that a worker has locked."""
-    if mention.table == "audit":
+    if mention.table == "audit" and mention.ref[1] == "scheduled":
+        yield from _erase_scheduled_act(admin, mention.ref[0])
+    elif mention.table == "audit":
         yield admin.change("update {s}.audit set target = 'an erased key', reason = '' where id = :id", id=mention.ref[0])
     elif mention.table == "resent_keys":
         topic, key = mention.ref
@@ -189,6 +192,24 @@ def erase_mention(admin: AdminSteps, mention: Mention) -> Steps[None]:
             row=row,
             call=call,
         )
+
+
+def _erase_scheduled_act(admin: AdminSteps, id: int) -> Steps[None]:
+    """Removes the timer's name and the operator's reason. ``trace`` still tells what became of the event."""
+    for (text,) in (yield admin.sql("select detail from {s}.audit where id = :id", id=id)).rows:
+        detail = json.loads(text) | {"name": None, "timer": None, "key_digest": None}
+        yield admin.change(
+            "update {s}.audit set detail = :detail, reason = '' where id = :id", id=id, detail=json.dumps(detail)
+        )
+
+
+def _erase_spent_decisions(admin: AdminSteps) -> Steps[None]:
+    """Removes the results that operators have typed from all redrive jobs that have nothing left to send. Nothing reads them
+    any more, and nothing ties them to a key once they were refused or replaced."""
+    yield admin.change(
+        "update {s}.redrive_jobs set decisions = '[]' where decisions <> '[]' "
+        "and (next_at is null or id not in (select job from {s}.redrive_letters where sent = 0))"
+    )
 
 
 # Rows that have only a message's id
@@ -211,15 +232,9 @@ def count_results(admin: AdminSteps, consumers: Collection[int], names: Sequence
 def erase_results(admin: AdminSteps, consumers: Collection[int], names: Sequence[Name]) -> Steps[None]:
     """Removes what outside calls, handlers and receivers have answered to these messages. States and hashes stay."""
     params = {"consumers": admin.values(consumers), **admin.names(names), **_ERASED}
-    decided = yield admin.sql(
-        f"select name, result from {{s}}.effects where {_RESULTS['effects'][0]} and decided_by = 'done'", **params
-    )
-    for name, result in decided.rows:  # an operator has typed this result, and the job of that redrive has it too
-        yield admin.change(
-            f"update {{s}}.redrive_jobs set decisions = '[]' where {admin.contains('decisions', 'decision')} "
-            "and (next_at is null or id not in (select job from {s}.redrive_letters where sent = 0))",
-            decision=json.dumps(f"{name}=done:{bytes(result or b'null').decode()}"),
-        )
+    decided = f"select 1 from {{s}}.effects where {_RESULTS['effects'][0]} and decided_by = 'done' limit 1"
+    if (yield admin.sql(decided, **params)).rows:
+        yield from _erase_spent_decisions(admin)
     for table, (condition, change) in _RESULTS.items():
         yield admin.change(f"update {{s}}.{table} set {change} where {condition}", **params)
 

@@ -15,11 +15,13 @@ import msgspec
 
 from bothends.codecs import erased
 from bothends.core.display import shown
+from bothends.core.key_digests import key_digest
 from bothends.core.start_markers import Call
 from bothends.errors import ConfigError
 from bothends.message import Record
 from bothends.stores import Store, meta
 from bothends.stores.common.held import FIELDS
+from bothends.stores.common.parked_messages import Name
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.key_rows import record_from
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
@@ -29,6 +31,7 @@ from bothends.stores.steps import Steps
 __all__ = [
     "AT_REST",
     "DUE_SOON_S",
+    "DigestTable",
     "EventRow",
     "EventTable",
     "Mention",
@@ -37,6 +40,7 @@ __all__ = [
     "ReceivedTable",
     "Ref",
     "Wanted",
+    "digest_rows",
     "event_rows",
     "kept_rows",
     "lane_owners",
@@ -50,6 +54,7 @@ Ref = tuple[Any, ...]
 """The primary key of a row."""
 EventTable = Literal["timers", "outbox", "delayed", "held"]
 ReceivedTable = Literal["parked", "dead_letters"]
+DigestTable = Literal["effects", "inbox", "requests"]
 
 DUE_SOON_S = 10.0
 """Seconds before its time from which a relay may read a delayed event before its deletion is committed."""
@@ -76,6 +81,9 @@ _KEYS = {
     "kept": ("id",),
     "parked": ("consumer", "topic", "key", "keyed", "position"),
     "dead_letters": ("id",),
+    "effects": ("consumer", "message_id", "source", "name"),
+    "inbox": ("id", "source"),  # of one consumer
+    "requests": ("id", "source"),
 }
 ROWS_READ, ROWS_RETURNED = 5_000, 100
 PAGES_READ, PAGES_RETURNED = 50, 4
@@ -128,6 +136,7 @@ class Part:
     after: Ref | None
     events: Sequence[EventRow] = ()
     received: Sequence[ReceivedRow] = ()
+    names: Sequence[Name] = ()
 
 
 class Mention(NamedTuple):
@@ -138,7 +147,7 @@ class Mention(NamedTuple):
 
 
 def _read_part(
-    admin: AdminSteps, table: str, columns: str, condition: str, after: Ref | None, **params: Any
+    admin: AdminSteps, table: str, columns: str, condition: str, after: Ref | None, within: str = "true", **params: Any
 ) -> Steps[tuple[list[tuple[Ref, tuple[Any, ...]]], Ref | None]]:
     """Returns the primary key and the columns of the matching rows in the part behind ``after``, and the end of that part."""
     names = _KEYS[table]
@@ -151,7 +160,7 @@ def _read_part(
         params.update({f"{name}_{n}": value for n, value in enumerate(ref)})
         return f"({keys}) {sign} ({', '.join(f':{name}_{n}' for n in range(len(ref)))})"
 
-    rows = f"from {{s}}.{table} e where {bound('>', 'after', after)}"
+    rows = f"from {{s}}.{table} e where {within} and {bound('>', 'after', after)}"
     edge = yield admin.sql(f"select {keys} {rows} order by {keys} limit 1 offset {read - 1}", **params)
     end = tuple(edge.rows[0]) if edge.rows else None
     rows += f" and {bound('<=', 'end', end)}"
@@ -222,6 +231,21 @@ def received_rows(admin: AdminSteps, table: ReceivedTable, wanted: Wanted, after
     )
 
 
+def digest_rows(admin: AdminSteps, table: DigestTable, consumer: int | None, digest: bytes, after: Ref | None) -> Steps[Part]:
+    """Returns the messages of the rows that have this digest of a key. The inbox is read for one ``consumer``."""
+    matches, end = yield from _read_part(
+        admin,
+        table,
+        "e.source, e.message_id" if table == "effects" else "e.source, e.id",
+        admin.contains("e.key_digest", "digest"),
+        after,
+        "true" if consumer is None else "e.consumer = :consumer",
+        consumer=consumer,
+        digest=digest,
+    )
+    return Part(end, names=[(source, id) for _, (source, id) in matches])
+
+
 def task_calls(admin: AdminSteps, id: str) -> Steps[list[tuple[str, str]]]:
     """Returns source and topic of the calls with this id that are not erased."""
     found = yield admin.sql("select source, topic, call from {s}.tasks where id = :id limit 100", id=id)
@@ -265,13 +289,19 @@ def mentions(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[list[Men
         found += [Mention("sessions", (name, call)) for name, call in sessions.rows if _key_of(call) == short]
     probed = yield admin.sql("select distinct topic from {s}.resent_keys where key = :key", key=short)
     found += [Mention("resent_keys", (one, short)) for (one,) in probed.rows if topic in (None, one)]
+    steered = yield admin.sql(
+        f"select id from {{s}}.audit where substr(verb, 1, 10) = 'scheduled ' and {admin.contains('detail', 'digest')} "
+        f"limit {_MENTIONS_MAX}",
+        digest=key_digest(key, topic).hex(),
+    )
+    found += [Mention("audit", (id, "scheduled")) for (id,) in steered.rows]
     audited = yield admin.sql(
         "select id, detail from {s}.audit where verb in ('keys retry', 'keys skip', 'keys replace', 'keys advance') "
         f"and substr(target, 1, length(cast(:target as {{type:text}}))) = :target limit {_MENTIONS_MAX}",
         target=f"key {shown(key)} of "[:1_000],
     )
     return found + [
-        Mention("audit", (id,)) for id, detail in audited.rows if topic in (None, json.loads(detail).get("topic", topic))
+        Mention("audit", (id, "keys")) for id, detail in audited.rows if topic in (None, json.loads(detail).get("topic", topic))
     ]
 
 

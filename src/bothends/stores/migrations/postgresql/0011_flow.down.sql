@@ -1,3 +1,7 @@
+alter table {s}.inbox drop column key_digest;
+alter table {s}.effects drop column key_digest;
+alter table {s}.requests drop column key_digest;
+
 drop table {s}.timers;
 
 update {s}.blocked_keys set state = 'retrying', next_at = clock_timestamp() where state = 'waiting';

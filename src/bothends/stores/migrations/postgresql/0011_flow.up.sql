@@ -28,6 +28,12 @@ begin
     end loop;
 end $$;
 
+-- Ties a result, an error or a reply to its message's key and topic, for `bothends erase`.
+-- The inbox is locked before all other tables, as by a worker's transaction. Else each busy worker would deadlock with this.
+alter table {s}.inbox add column key_digest bytea;
+alter table {s}.effects add column key_digest bytea;
+alter table {s}.requests add column key_digest bytea;
+
 -- A key in the state 'waiting' stands in a named line, ordered by turn. Its messages have the reason 'waiting'.
 alter table {s}.blocked_keys add column line text, add column turn bigint;
 create index blocked_keys_lines on {s}.blocked_keys (consumer, line, turn) where state = 'waiting' and line is not null;

@@ -11,3 +11,7 @@ alter table bothends_blocked_keys drop column turn;
 alter table bothends_runs drop column slots;
 drop table bothends_limit_counters;
 drop table bothends_outages;
+
+alter table bothends_effects drop column key_digest;
+alter table bothends_inbox drop column key_digest;
+alter table bothends_requests drop column key_digest;

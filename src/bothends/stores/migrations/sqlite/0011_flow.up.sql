@@ -48,3 +48,7 @@ create table bothends_outages (
     pace integer not null,
     primary key (consumer, handler)
 ) strict;
+
+alter table bothends_effects add column key_digest blob;
+alter table bothends_inbox add column key_digest blob;
+alter table bothends_requests add column key_digest blob;

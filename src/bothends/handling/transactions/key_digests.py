@@ -1,0 +1,23 @@
+"""Makes the digest that is stored with a delivery's results, errors and reply."""
+
+from __future__ import annotations
+
+from bothends.core.key_digests import key_digest
+from bothends.handling.transactions import dead_letter_topic
+from bothends.handling.transactions.delivery import Delivery
+
+__all__ = ["digest_keys"]
+
+
+def digest_keys(delivery: Delivery) -> bytes:
+    """Joins the digests of all keys and topics under which ``bothends erase`` finds the record itself. A consumer's format may
+    give it another key, and the copy of a dead letter also counts for the topic from which it came."""
+    record = delivery.record
+    headers = dict(record.headers)
+    keys = [headers.get(dead_letter_topic.KEY) if record.key is None else record.key]
+    if delivery.message is not None:
+        keys.append(delivery.message.key)
+    topics = [record.origin.topic]
+    if (origin := headers.get(dead_letter_topic.ORIGIN)) is not None:
+        topics.append(origin.decode(errors="replace").rsplit(":", 2)[0])
+    return b"".join(dict.fromkeys(key_digest(key, topic, id=delivery.name[1]) for key in keys for topic in topics))
