@@ -55,9 +55,7 @@ class Deployment:
     def start_workers(self, count: int) -> None:
         command = [sys.executable, "-m", "bothends", "work", "--app", "bench.limited_app"]
         for _ in range(count):
-            self.workers.append(
-                subprocess.Popen(command, env=self._variables, cwd=Path(__file__).parents[1])
-            )
+            self.workers.append(subprocess.Popen(command, env=self._variables, cwd=Path(__file__).parents[1]))
 
     def kill(self, member: int) -> None:
         """Kills the supervisor that has this process, and all its children."""
