@@ -79,6 +79,22 @@ def test_it_resumes_by_doubling_after_each_step_with_a_success():
     assert (paces, circuit.state) == ([2, 4, 8, 16, 32, PACE_MAX, 0], CLOSED)
 
 
+def test_it_closes_although_each_run_outlasts_its_step():
+    probing = with_probe(tripped(), "k", 1.0)
+    circuit = seen = after_success(probing, probing, 1.0)
+    for now_s in range(1, 80, 11):
+        circuit, earlier, seen = after_step(circuit, now_s), seen, circuit
+        circuit = after_success(circuit, earlier, now_s)
+    assert circuit.state is CLOSED
+
+
+def test_a_success_from_before_it_tripped_blames_nobody_afterwards():
+    before = Circuit.new(0.0)
+    circuit = fail(before, "m")
+    closed = fail(after_success(circuit, circuit, 1.0), *range(TRIP_KEYS)).closed(99.0)
+    assert not is_message_to_blame(closed, closed, FailedCall("m", "stripe"), before.mark)
+
+
 def test_it_falls_back_when_failures_return_but_not_for_one_key():
     probing = with_probe(tripped(), "k", 1.0)
     resuming = after_step(after_success(probing, probing, 1.0), 1.0)

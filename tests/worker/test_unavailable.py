@@ -17,6 +17,7 @@ from bothends.handling.transactions.line_waker import LineWaker
 from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.repairs.audit import Actor
 from tests.worker.conftest import LEASE_S, Booked, Desk
+from tests.worker.test_expired_requests import Cancel
 
 
 class Shop:
@@ -198,6 +199,46 @@ def test_within_once_only_an_answer_to_that_call_is_a_success(desk):
     shop.deliver("b1")
     shop.wait(30)
     assert shop.dead() == [("a1", "unavailable", 1)]
+
+
+def test_a_call_whose_name_differs_for_each_message_ends_an_outage_too(desk):
+    def handle(event, ctx):
+        ctx.once(f"mail-{event.order}", lambda key: shop.call(ctx.message.id, not_sent=True), result=str)
+
+    shop = Shop(desk, handle, effects=True)
+    shop.deliver(*"abcdefghij")
+    shop.is_down = False
+    shop.wait(30)
+    assert [one["state"] for one in shop.status()["outages"]] == ["resuming"]
+    shop.wait(1, times=5)
+    assert (sorted(shop.calls[TRIP_KEYS:]), shop.status()["outages"]) == (list("abcdefghij"), [])
+
+
+def test_requests_that_expire_before_their_turn_do_not_prolong_an_outage_for_ever(desk):
+    shop = Shop(desk, event=Cancel)
+    for number in range(50):
+        deadline = [("ce_deadline", rfc3339(shop.now_s + 1).encode())]
+        ids = [f"{number}-{one}" for one in range(TRIP_KEYS)]
+        with closing(desk.runner(shop.config)) as runner:
+            desk.deliver(*(desk.record(id, id, type="order.cancel", version=1, headers=deadline) for id in ids), runner=runner)
+        shop.is_down = False
+        shop.wait(2)
+    assert (shop.status()["outages"], shop.dead()) == ([], [])
+    assert set(ids) <= set(desk.effects())
+
+
+def test_probes_that_call_nobody_neither_prove_the_system_nor_shorten_the_pauses(desk):
+    def handle(event, ctx):
+        if event.order in "abcde":
+            ctx.once("charge", lambda key: shop.call(ctx.message.id, not_sent=True), result=str)
+
+    shop = Shop(desk, handle, effects=True)
+    shop.deliver(*"abcdevwxyz")
+    shop.wait(2, times=5)
+    assert (desk.rows("state", "outages"), shop.calls) == ([("resuming",)], list("abcde"))
+    assert [one["state"] for one in shop.status()["outages"]] == ["probing"]
+    shop.wait(11)
+    assert (desk.rows("state, probes", "outages"), len(shop.calls), shop.dead()) == ([("open", 2)], TRIP_KEYS + 1, [])
 
 
 def test_a_listed_error_is_seen_through_not_sent_and_in_a_look_up(desk):

@@ -29,7 +29,7 @@ def read(admin: AdminSteps, consumer: int) -> Steps[list[OutageStatus]]:
         {
             "name": handler,
             "system": circuit.system,
-            "state": _STATES[circuit.state],
+            "state": _STATES[CircuitState.OPEN if circuit.awaits_success else circuit.state],
             "age_s": rounded(max(0.0, found.now_s - circuit.since_s)),
             "next_try_s": rounded(max(0.0, circuit.next_s - found.now_s)),
         }

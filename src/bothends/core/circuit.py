@@ -4,6 +4,7 @@
                                                          ▲───────────── failures return ─────────────┘
 
 While it is not closed, messages are *set aside*: parked without a run. A *probe* is the one key that may run while it is open.
+Only failures leave it tripped: if runs show nothing either way, it resumes slowly all the same.
 
 No clock tells whether a run began after a failure. Each failure gets a *mark*, the next value of ``serial``. A run reads
 ``serial`` before it begins, and its success raises ``proven`` to that value. Times are Unix seconds of the database's clock.
@@ -17,6 +18,7 @@ from typing import NamedTuple
 from bothends.core.backoff import Backoff
 
 __all__ = [
+    "ANY_CALL",
     "PACE_MAX",
     "RETRY_AFTER_MAX_S",
     "TRIP_KEYS",
@@ -24,6 +26,7 @@ __all__ = [
     "CircuitState",
     "FailedCall",
     "after_failure",
+    "after_silent_probe",
     "after_step",
     "after_success",
     "is_message_to_blame",
@@ -35,12 +38,16 @@ TRIP_KEYS = 5
 PACE_MAX = 64
 """Most keys of one step while resuming. After it the circuit closes."""
 RETRY_AFTER_MAX_S = 3_600.0
+ANY_CALL = "*"
+"""Stands for the name of a ``ctx.once`` if keys have failed in different ones. Such a name may never come again."""
+_SILENT_PROBES_MAX = 5
+"""Probes in a row that may end without a word on the system before the circuit resumes without proof."""
 _PROBE_PAUSES = Backoff(1.0, 20.0)
 _COSTLY_PROBE_PAUSES = Backoff(30.0, 900.0)
 _STEP_S = 1.0
 """Least seconds between two probes, and between two steps while resuming."""
 _SILENT_STEP_S = 10.0
-"""Seconds after which a step is repeated if none of its keys has succeeded."""
+"""Seconds after which the next step follows although no key of the last one has succeeded, since runs may be slow."""
 _IDLE_S = 60.0
 """Seconds after which a circuit ends if no message has come back to it."""
 
@@ -82,11 +89,11 @@ class Circuit(NamedTuple):
     keys: tuple[str, ...] = ()
     """The keys that have failed since the last success, up to ``TRIP_KEYS``."""
     probes: int = 0
-    """Probes that have failed in a row."""
+    """Probes that have failed in a row. While resuming it is above zero until a run has succeeded."""
     probe: str = ""
     """The digest of the key that may run while it is open."""
     pace: int = 0
-    """The keys of the latest step while resuming."""
+    """The keys of the latest step while resuming. While it is open: the silent probes in a row."""
 
     @classmethod
     def new(cls, now_s: float) -> Circuit:
@@ -101,6 +108,11 @@ class Circuit(NamedTuple):
     @property
     def is_tripped(self) -> bool:
         return self.state is not CircuitState.CLOSED
+
+    @property
+    def awaits_success(self) -> bool:
+        """Whether it has tripped, and no run has shown since that the system works."""
+        return self.state is CircuitState.OPEN or self.probes > 0
 
     def is_due(self, now_s: float) -> bool:
         """Returns whether a probe or a step may begin. No pause is that long, unless the clock was set back."""
@@ -131,14 +143,16 @@ def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, was_pro
     if circuit.state is CircuitState.OPEN and not was_probe:  # it began before the circuit opened
         return circuit
     keys = circuit.keys if failed.key in circuit.keys else (*circuit.keys, failed.key)[:TRIP_KEYS]
+    names_differ = len(keys) > 1 and "" != failed.call != circuit.call != ""
+    call = ANY_CALL if names_differ else failed.call
     noted = circuit._replace(
         keys=keys,
         system=failed.system,
-        call=failed.call,
-        proven=circuit.proven if failed.call == circuit.call else 0,
+        call=call,
+        proven=circuit.proven if call == circuit.call else 0,
         since_s=circuit.since_s if circuit.keys or circuit.is_tripped else now_s,
     )
-    if circuit.state is CircuitState.OPEN:
+    if circuit.awaits_success:
         return _opened(noted, failed, now_s, probes=circuit.probes + 1)
     if circuit.state is CircuitState.RESUMING:  # one poisoned key among many must not end it
         return _opened(noted, failed, now_s, probes=0) if len(keys) >= min(circuit.pace, TRIP_KEYS) else noted
@@ -150,17 +164,29 @@ def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, was_pro
 def _opened(circuit: Circuit, failed: FailedCall, now_s: float, *, probes: int) -> Circuit:
     pauses = _COSTLY_PROBE_PAUSES if failed.is_costly else _PROBE_PAUSES
     next_s = now_s + max(pauses.after(probes + 1), failed.retry_after_s)
-    return circuit._replace(state=CircuitState.OPEN, serial=circuit.mark, next_s=next_s, probes=probes, probe="", pace=0)
+    return circuit._replace(
+        state=CircuitState.OPEN, serial=circuit.mark, proven=0, next_s=next_s, probes=probes, probe="", pace=0
+    )
 
 
 def after_success(circuit: Circuit, seen: Circuit | None, now_s: float) -> Circuit:
     """Returns the state after a run that shows the system to work. ``seen`` was read before it began."""
     proven = circuit.proven if seen is None else max(circuit.proven, seen.serial)
     if circuit.state is not CircuitState.OPEN:
-        return circuit._replace(proven=proven, keys=())
+        return circuit._replace(proven=proven, keys=(), probes=0)
     if seen is None or seen.state is not CircuitState.OPEN:  # it began before the circuit opened
         return circuit
-    return circuit._replace(state=CircuitState.RESUMING, proven=proven, next_s=now_s, keys=(), probe="", pace=1)
+    return circuit._replace(state=CircuitState.RESUMING, proven=proven, next_s=now_s, keys=(), probes=0, probe="", pace=1)
+
+
+def after_silent_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
+    """Returns the state after a message of ``key`` was handled without a word on the system, as an expired request is. Such
+    messages may come faster than probes take them."""
+    if circuit.state is not CircuitState.OPEN or circuit.probe != key:
+        return circuit
+    if circuit.pace + 1 < _SILENT_PROBES_MAX:
+        return circuit._replace(probe="", pace=circuit.pace + 1)
+    return circuit._replace(state=CircuitState.RESUMING, next_s=now_s, probes=max(circuit.probes, 1), probe="", pace=1)
 
 
 def with_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
@@ -170,14 +196,9 @@ def with_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
 
 def after_step(circuit: Circuit, now_s: float) -> Circuit:
     """Returns a resuming circuit whose ``pace`` keys may run now, a closed one, or the same if no step is due."""
-    if not circuit.is_due(now_s):
+    if not circuit.is_due(now_s if circuit.proven >= circuit.serial else now_s - _SILENT_STEP_S):
         return circuit
-    if circuit.proven >= circuit.serial:
-        pace = 2 * circuit.pace
-    elif circuit.is_due(now_s - _SILENT_STEP_S):
-        pace = circuit.pace
-    else:
-        return circuit
+    pace = 2 * circuit.pace
     return (
         circuit.closed(now_s) if pace > PACE_MAX else circuit._replace(serial=circuit.mark, pace=pace, next_s=now_s + _STEP_S)
     )

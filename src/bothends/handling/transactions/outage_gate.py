@@ -171,6 +171,8 @@ class OutageGate(Gate):
             circuit = self.circuits.get(handler)
             if circuit is not None and _shows_that_system_works(delivery, circuit):
                 yield from _as_bookkeeping(self._note_success(config, handler, circuit, delivery.circuit))
+            elif circuit is not None and circuit.probe and delivery.outcome not in (None, Outcome.PARKED, Outcome.DEAD):
+                yield from _as_bookkeeping(self._note_silent_run(config, handler, circuit, delivery))
             delivery.calls = None
 
     def _note_success(self, config: ConsumerView, handler: str, known: Circuit, seen: Circuit | None) -> Steps[None]:
@@ -179,6 +181,13 @@ class OutageGate(Gate):
 
         if succeed(known, known.next_s) != known:
             yield from self._change_circuit(config, handler, succeed)
+
+    def _note_silent_run(self, config: ConsumerView, handler: str, known: Circuit, delivery: Delivery) -> Steps[None]:
+        key = outage_rows.digest_of(delivery.queue)
+        if known.probe == key:
+            yield from self._change_circuit(
+                config, handler, lambda present, now_s: rules.after_silent_probe(present, key, now_s)
+            )
 
     # Regular work
 
@@ -280,6 +289,8 @@ def _was_woken(delivery: Delivery) -> bool:
 
 
 def _shows_that_system_works(delivery: Delivery, circuit: Circuit) -> bool:
+    if circuit.call == rules.ANY_CALL:
+        return delivery.outcome is Outcome.PROCESSED and delivery.calls is not None and bool(delivery.calls.answered)
     if circuit.call:
         return delivery.calls is not None and circuit.call in delivery.calls.answered
     return delivery.outcome is Outcome.PROCESSED and delivery.handler is not EXPIRED
