@@ -107,3 +107,19 @@ def test_tables_that_are_taken_back_let_waiting_keys_go_on(tmp_path):
         desk.deliver(desk.record("a"))
         apply(desk.store, 10)
         assert len(desk.run(desk.store.inbox.lease_due(desk.config.number, "old", lease_s=60, most=1))) == 1
+
+
+def test_messages_behind_a_failure_only_wait_once_their_key_is_in_a_line(desk):
+    """They leave at the pace of the gate, and would stop the consumer for as long."""
+
+    def handler(event, ctx):
+        if (ctx.message.id, ctx.attempt) == ("a1", 1):
+            raise ValueError
+
+    desk.declare(handler)
+    desk._config = replace(desk.config, gates=[Door("a2")])
+    desk.deliver(desk.record("a1"))
+    desk.deliver(*(desk.record(f"a{number}") for number in range(2, 6)))
+    assert desk.run(desk.store.inbox.measure(desk.config.number, 100)).messages == 5
+    assert desk.retry_keys() == [("a1", "processed"), ("a2", "parked")]
+    assert desk.run(desk.store.inbox.measure(desk.config.number, 100)).messages == 0

@@ -34,6 +34,7 @@ def ask_as_a_worker(store):
             store.hosts.look([1]),
             inbox.leave_line(1, Lease(key, "waiting", 0)),
             inbox.return_to_line(1, Lease(key, "waiting", 0), "long", last=True),
+            inbox.return_to_line(1, Lease(key, "retrying", 0), "long", last=False),
             inbox.join_lines(1, {key: "long"}),
             read_slots(store.admin, ["short7"]),
             inbox.lock_counters(["short7"]),

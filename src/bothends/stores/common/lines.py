@@ -6,6 +6,7 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from bothends.core.states import KeyState
 from bothends.stores.common.parked_messages import KEY, ParkingSteps
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
@@ -56,7 +57,10 @@ class LineSteps(ParkingSteps):
             )
 
     def return_to_line(self, consumer: int, lease: Lease, line: str, *, last: bool) -> Steps[None]:
-        """Inside, after ``hold``. Ends the lease, and puts the key into a line: at its turn, or as the ``last``."""
+        """Inside, after ``hold``. Ends the lease, and puts the key into a line: at its turn, or as the ``last``.
+        Messages that were parked behind a failure only wait from now on, so they no longer count for ``parked_max``."""
+        if lease.state != KeyState.WAITING.value:
+            yield self._of(f"update {{s}}.parked set reason = 'waiting' where {KEY} and reason = 'behind'", consumer, lease.key)
         end = f"(select turn + 1 from {{s}}.blocked_keys where {IN_LINE} and line = :line order by turn desc limit 1)"
         yield self._of(
             "update {s}.blocked_keys set state = 'waiting', lease_until = null, next_at = {in:asleep_s}, line = :line, "
