@@ -217,6 +217,18 @@ def test_waiting_messages_have_a_limit_of_their_own(desk, broker):
 
 
 @fast_time
+def test_a_line_that_is_older_than_a_day_does_not_become_due_as_a_whole(desk, broker):
+    desk.declare(lambda event, ctx: desk.note(ctx), limit=limit(rate="1/30d", by="amount"))
+    desk._config = replace(desk.config, gates=limit_gates(desk.consumer))
+    assert desk.deliver(*(desk.record(str(n), f"k{n}") for n in range(3))) == ["processed", "parked", "parked"]
+    desk.forward(80_000)
+    before = desk.rows("next_at", "blocked_keys")
+    with working(desk, broker):
+        until(lambda: desk.rows("next_at", "blocked_keys")[0] > before[-1])
+    assert desk.retry_keys(forward_s=80_000) == []
+
+
+@fast_time
 def test_a_consumer_whose_slow_limit_all_messages_share_leaves_the_rest_with_the_broker(desk, broker, monkeypatch):
     monkeypatch.setattr("bothends.worker.line_duties.PAUSING_KEYS", 3)
     desk.declare(lambda event, ctx: desk.note(ctx), limit=(hourly := limit(rate="1/h")))

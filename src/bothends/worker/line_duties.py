@@ -17,6 +17,8 @@ PAUSING_KEYS = 1_000
 _WAKE_MIN_S, _WAKE_MAX_S = 0.01, 0.5
 """Seconds between two looks at the lines. Another worker's changes are noticed after the second."""
 _COUNT_S = 0.25
+_PROLONG_S = 60.0
+"""Seconds between two searches for keys that would soon be due without being woken."""
 _FASTEST = Room(20_000, 100 * 1024**2)
 """What the workers of a consumer are taken to park in a second at most. So it is known how long the room lasts."""
 _MEASURE_SHARE = 50
@@ -36,7 +38,7 @@ class LineDuties:
         self.is_full = False
         """Whether the waiting messages have reached their limit."""
         self._has_lines = self._is_crowded = False
-        self._count_at = self._measure_at = 0.0
+        self._count_at = self._measure_at = self._prolong_at = 0.0
 
     def note_poll_result(self, *, has_lines: bool) -> None:
         self._has_lines = has_lines
@@ -53,6 +55,9 @@ class LineDuties:
         """Alone. Returns whether it has woken any."""
         if time.monotonic() < self.due_at:
             return False
+        if time.monotonic() >= self._prolong_at:
+            has_more = yield from self._shared.config.store.inbox.prolong_sleep(self._shared.config.number)
+            self._prolong_at = time.monotonic() + (_WAKE_MAX_S if has_more else _PROLONG_S)
         with self._shared.in_flight_lock as in_flight:
             may_lease = in_flight.count_keys_to_lease() > 0
         if not may_lease:

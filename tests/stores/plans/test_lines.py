@@ -30,6 +30,7 @@ def ask_as_a_worker(store):
         for steps in (
             inbox.wake_lines(1, {"long": 5, "short7": 5}),
             inbox.count_in_lines(1, ["long"], 100),
+            inbox.prolong_sleep(1),
             inbox.measure(1, 100_000),
             store.hosts.look([1]),
             inbox.leave_line(1, Lease(key, "waiting", 0)),

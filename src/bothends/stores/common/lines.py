@@ -20,6 +20,7 @@ WOKEN_MAX = 128
 """Most keys of one line that are due at a time, so that other lines and retries get their turn."""
 IN_LINE = "consumer = :consumer and state = 'waiting' and line is not null"
 """The condition of the index of lines."""
+_PROLONGED_MAX = 500
 _FIRST_POSITION = f"(select position from {{s}}.parked where {KEY} order by position limit 1)"
 _NEXT_LINE = f"(select line from {{s}}.blocked_keys where {IN_LINE} and line > %s order by line limit 1)"
 NAMED_LINES = (
@@ -125,6 +126,26 @@ class LineSteps(ParkingSteps):
                 )
                 woken += [OrderingKey(topic, bool(keyed), bytes(key)) for topic, keyed, key in found.rows]
         return woken
+
+    def prolong_sleep(self, consumer: int) -> Steps[bool]:
+        """Alone. Lets some keys sleep anew that have slept for half of ``ASLEEP_S``, and returns whether there may be more.
+        Else all keys of a long line would become due together, before the woken keys of other lines and before retries."""
+        sleepy = (
+            "select topic, key, keyed from {s}.blocked_keys where consumer = :consumer and state <> 'held' and "
+            "next_at > {now} and next_at < {in:half_s} and coalesce(state = 'waiting', false) "  # only the index of due times
+            f"order by next_at limit {_PROLONGED_MAX} {{skip}}"
+        )
+        # Reads first, like ``wake_lines``.
+        found = yield self._texts.sql(sleepy, consumer=consumer, half_s=ASLEEP_S / 2)
+        if found.rows:
+            yield self._texts.change(
+                "update {s}.blocked_keys set next_at = {in:asleep_s} "
+                f"where consumer = :consumer and (topic, key, keyed) in ({sleepy})",
+                consumer=consumer,
+                half_s=ASLEEP_S / 2,
+                asleep_s=ASLEEP_S,
+            )
+        return len(found.rows) == _PROLONGED_MAX
 
     def count_in_lines(self, consumer: int, lines: Sequence[str], most: int) -> Steps[int]:
         """Alone. Counts the keys of these lines, up to ``most``."""
