@@ -13,16 +13,17 @@ from bothends import ConfigError, Limit, Retry, Service, event
 from bothends.admin import status
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import Room
-from bothends.core.limits import Bounds
+from bothends.core.limits import Bounds, Rate
 from bothends.handling.transactions.limit_gate import limit_gates
 from bothends.handling.transactions.line_waker import LineWaker
 from bothends.service import check_receivers
-from bothends.stores.common.limits import store_override
+from bothends.stores.common.limits import read_slots, store_override
 from bothends.system.processes import this_process
 from bothends.testing import Harness
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Placed
 from tests.worker.looking import assigned, paused
+from tests.worker.test_expired_requests import Cancel
 from tests.worker.working import fast_time, lag, publish, working
 
 HOUR_S = 3_900
@@ -239,3 +240,36 @@ def test_a_consumer_whose_slow_limit_all_messages_share_leaves_the_rest_with_the
         publish(broker, desk, [("later", "later")])
         desk.run(store_override(desk.store.admin, hourly.name, Bounds("1000/s")))
         until(lambda: len(desk.effects()) == 5)
+
+
+@pytest.mark.parametrize("effects", [False, True])
+def test_an_expired_request_takes_no_slot(desk, effects):
+    """Else a backlog of them would use up the rate, while those behind it expire too."""
+    ran = []
+    limited(desk, limit(rate="1/h"), handler=lambda _, ctx: ran.append(ctx.message.id), event=Cancel, effects=effects)
+    records = [
+        desk.record(id, id, type="order.cancel", version=1, headers=[("ce_deadline", b"%d-01-01T00:00:00Z" % year)])
+        for id, year in [("late", 2020), ("timely", 2030), ("later", 2020)]
+    ]
+    assert [desk.deliver(record) for record in records] == [["processed"]] * 3
+    assert ran == ["timely"]
+
+
+@pytest.mark.parametrize("running", [None, 5])
+def test_a_line_gets_its_share_of_a_rate_whose_slots_another_consumer_takes_ahead(desk, running):
+    shared = limit(rate="1/h", running=running)
+    desk.declare(lambda event, ctx: desk.note(ctx))
+    desk.consumer.handle(Cancel)(lambda _: None)  # so the limit does not pace this consumer
+    desk.consumer.handlers["order.placed"] = replace(desk.consumer.handlers["order.placed"], limits=(shared,))
+    desk._config = replace(desk.config, gates=limit_gates(desk.consumer, lambda: False))
+    desk.config.gates[1]._pause_until = lambda config, until_s: iter(())
+    assert desk.deliver(desk.record("a", "a")) + desk.deliver(desk.record("b", "b")) == ["processed", "parked"]
+
+    def next_slot_in(seconds):
+        now_s = desk.run(read_slots(desk.store.admin, [f"{shared.name}:"])).now_s
+        rate = Rate.parse(shared.rate)
+        desk.run(desk.store.inbox.store_slots({f"{shared.name}:": (now_s + seconds + rate.burst_s - rate.spacing_s, now_s)}))
+        return desk.run(LineWaker(desk.config).wake_all_lines()).keys
+
+    assert [next_slot_in(3_000), next_slot_in(2_000), next_slot_in(1_000), next_slot_in(1.9)] == [0, 0, 0, 1]
+    assert desk.retry_keys(forward_s=0.01) == [("b", "processed")]

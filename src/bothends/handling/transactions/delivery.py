@@ -158,6 +158,8 @@ class Delivery(msgspec.Struct, eq=False):
     """Its limits, once they are read."""
     slot_s: float | None = None
     """The time of that clock for which it has slots of its limits."""
+    was_passed_over: bool = False
+    """Whether others have taken the slots that its line waits for. It then takes its own as far ahead as they do."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:

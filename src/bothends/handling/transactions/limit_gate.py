@@ -3,6 +3,9 @@
 A limit that applies alike to all messages of a consumer *paces* it: a thread waits for its slot, so the consumer fetches more
 slowly. Over any other limit a message is parked at once, so that others pass it. So is one that would wait in a thread for
 too long.
+
+Threads that pace take slots ahead, so a line for the same rate would never find one free. A line that they have *passed over*
+lets its first key wait in a thread, like theirs.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
+from bothends.asking.reply_rows import is_over
 from bothends.core.error_texts import quote_error
 from bothends.core.limit_slots import AHEAD_MAX_S, Allotment, Counter, Demand, allot
 from bothends.core.limits import LINE_PREFIX, STUCK_S, Bounds, Limit, Rate, Use, text_of_value
@@ -22,6 +26,7 @@ from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting
 from bothends.handling.transactions.gates import Gate, LineRoom
 from bothends.handling.transactions.line_waker import WOKEN_MAX
+from bothends.handling.transactions.replies import EXPIRED, expire, expire_unless_begun
 from bothends.service.limits import declared_limits, pacing_limits
 from bothends.stores.common.limits import Slots, read_overrides, read_slots
 from bothends.stores.steps import Steps
@@ -43,6 +48,10 @@ _SWEEP_S, _SWEEP_SLOTS = 60.0, 5_000
 """Old counters are removed after so many seconds or slots."""
 _REMEMBERED_MAX = 10_000
 _DELAY_WEIGHT = 0.2
+_PASSES_MAX = 2
+"""How often others must be seen to take a slot while a line stands still. Once may have been its previous key."""
+_EARLY_WAKE_S = AHEAD_MAX_S + 1.0
+"""Seconds before its slot at which the first key of a line is woken that was passed over."""
 
 
 class _Taken(NamedTuple):
@@ -51,6 +60,13 @@ class _Taken(NamedTuple):
     asking: Sequence[Delivery]
     allotment: Allotment
     offset_s: float
+
+
+class _Standstill(NamedTuple):
+    """A counter's latest slot, and how often that has changed since a key became the first of its line."""
+
+    slot_at: float
+    passes: int
 
 
 def limit_gates(consumer: Consumer, is_stopping: Callable[[], bool] | None = None) -> list[Gate]:
@@ -78,6 +94,12 @@ class LimitGate(Gate):
         """Lines that were not empty when they were last seen."""
         self._usual_delay_s = 0.0
         """Seconds from a slot until its start marker is written. A delay that all runs have brings none closer together."""
+        self._standstills: dict[tuple[str, int], _Standstill] = {}
+        """By line and turn: a key that was woken in vain returns, and has stood still all the time."""
+        self._passed_over: set[Use] = set()
+        """The limits whose next woken key may wait in its thread."""
+        self._ahead_until_s = -math.inf
+        """Until when a thread waits with such a key. The others stay free for messages without that limit."""
 
     def expects_wait(self, delivery: Delivery) -> bool:
         return bool(self._long_lines) and any(use.line in self._long_lines for use in self._find_uses(delivery))
@@ -90,6 +112,8 @@ class LimitGate(Gate):
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Sets aside what would overtake keys in a line, and what will only be parked behind its own key."""
         inbox = config.store.inbox
+        if config.consumer.commands:
+            yield from _exempt_expired_requests(config, deliveries)
         limited = [delivery for delivery in deliveries if self._find_uses(delivery)]
         if not limited:
             return
@@ -122,6 +146,7 @@ class LimitGate(Gate):
         clock = config.batch_sizer.clock
         until_s = clock() + _PATIENCE_S
         needs_marker = self._needs_marker(part)
+        self._mark_if_passed_over(part[0])
         while True:
             taken = yield from (self._look(config, part) if needs_marker else self._take(config, part, AHEAD_MAX_S))
             allotment = taken.allotment
@@ -134,7 +159,7 @@ class LimitGate(Gate):
                 allotment.decided += 1
             if allotment.decided:
                 break
-            ahead_s = _MARKED_S if needs_marker else AHEAD_MAX_S
+            ahead_s = _find_marked_ahead_s(part) if needs_marker else AHEAD_MAX_S
             yield from self._pause_until(config, clock() + max(0.0, wait_s - ahead_s) + _POLL_S * (0.2 + config.random()))
         for number, use in allotment.refused.items():
             self._send_to_line(taken.asking[number], use)
@@ -143,6 +168,11 @@ class LimitGate(Gate):
         if allotment.start_s is not None:
             yield from self._pause_until(config, allotment.start_s - taken.offset_s)
         return _cut_before(part, taken.asking[allotment.decided :])
+
+    def _mark_if_passed_over(self, delivery: Delivery) -> None:
+        if delivery.stored is not None and (uses := self._passed_over.intersection(delivery.uses or ())):
+            self._passed_over -= uses
+            delivery.was_passed_over = True
 
     def _separate_known_outcomes(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         """Lets duplicates, and messages behind one that has just failed, take no slot. They get a transaction of their own, in
@@ -179,7 +209,7 @@ class LimitGate(Gate):
         clock = config.batch_sizer.clock
         late_s = self._find_late_s({use for delivery in limited for use in self._find_uses(delivery)})
         if (slot_s := limited[0].slot_s) is None or self._is_late(clock() - slot_s, late_s):
-            taken = yield from self._take(config, part, _MARKED_S, marker)
+            taken = yield from self._take(config, part, _find_marked_ahead_s(part), marker)
             if taken.allotment.start_s is not None:
                 yield from self._pause_until(config, taken.allotment.start_s - taken.offset_s)
             part = _cut_before(part, taken.asking[taken.allotment.decided :])
@@ -210,7 +240,30 @@ class LimitGate(Gate):
             ready_s = counter.find_ready_time(slots.now_s)
             again_s = ready_s - until_s if until_s < ready_s < math.inf else _POLL_S
             rooms[line] = LineRoom(int(min(counter.count_room(slots.now_s, until_s), WOKEN_MAX)), again_s)
+        shared = {line: counters[use.counter] for line, use in uses.items() if not use.digest and use.limit in self._rates}
+        if shared and self._may_pause:
+            rooms |= yield from self._make_room_if_passed_over(config, shared, rooms, slots.now_s)
         return rooms
+
+    def _make_room_if_passed_over(
+        self, config: ConsumerView, counters: Mapping[str, Counter], rooms: Mapping[str, LineRoom], now_s: float
+    ) -> Steps[dict[str, LineRoom]]:
+        """Returns other rooms for the lines of ``counters``, whose rates may pace other consumers."""
+        if len(self._standstills) >= _REMEMBERED_MAX:
+            self._standstills.clear()
+        found = {}
+        for line, turns in (yield from config.store.inbox.first_turns(config.number, counters)).items():
+            counter, (keys, again_s) = counters[line], rooms[line]
+            seen = self._standstills.get((line, turns.first))
+            passes = 0 if seen is None else seen.passes + (seen.slot_at != counter.slot_at)
+            self._standstills[line, turns.first] = _Standstill(counter.slot_at, passes)
+            is_near = counter.find_ready_time(now_s) <= now_s + _EARLY_WAKE_S
+            if passes >= _PASSES_MAX and is_near and config.batch_sizer.clock() >= self._ahead_until_s:
+                self._passed_over.add(Use.of_line(line))
+                keys = max(keys, 1)
+            spacing_s = math.inf if counter.rate is None else counter.rate.spacing_s
+            found[line] = LineRoom(keys, min(again_s, max(spacing_s, _POLL_S)))
+        return found
 
     def _send_to_line(self, delivery: Delivery, use: Use) -> None:
         delivery.waiting = Waiting(use.line)
@@ -227,7 +280,7 @@ class LimitGate(Gate):
         slots = yield from read_slots(config.store.admin, {use.counter for use in uses})
         offset_s = slots.now_s - config.batch_sizer.clock()
         counters = yield from self._read_counters(config, uses, slots)
-        return _Taken(asking, self._allot(asking, counters, slots.now_s, _MARKED_S), offset_s)
+        return _Taken(asking, self._allot(asking, counters, slots.now_s, _find_marked_ahead_s(part)), offset_s)
 
     def _take(
         self, config: ConsumerView, part: Sequence[Delivery], pace_s: float, marker: int | None = None
@@ -254,11 +307,16 @@ class LimitGate(Gate):
                 yield from inbox.note_running(marker, running)
         yield Control.COMMIT
         self._unswept += len(counters)
+        if part[0].was_passed_over and allotment.start_s is not None:
+            self._ahead_until_s = allotment.start_s - offset_s
         return _Taken(asking, allotment, offset_s)
 
     def _allot(self, asking: Sequence[Delivery], counters: Mapping[str, Counter], now_s: float, pace_s: float) -> Allotment:
         is_woken = self._may_pause and any(delivery.stored is not None for delivery in asking[:1])
         demands = [Demand(delivery.queue, self._find_uses(delivery)) for delivery in asking]
+        if asking and asking[0].was_passed_over:
+            shared = [use.counter for use in demands[0].uses if not use.digest and use.limit in self._rates]
+            counters = {**counters, **{name: counters[name]._replace(paces=True) for name in shared}}
         return allot(demands, counters, now_s, pace_s=pace_s, grace_s=_GRACE_S if is_woken else 0.0)
 
     def _read_counters(self, config: ConsumerView, uses: Collection[Use], slots: Slots) -> Steps[dict[str, Counter]]:
@@ -318,6 +376,21 @@ class LimitGate(Gate):
                 delivery.problem = error
                 delivery.uses = ()
         return delivery.uses
+
+
+def _exempt_expired_requests(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
+    """Their handlers are not called. If they took slots, a backlog of them would make all later requests expire too."""
+    expire(config, deliveries)
+    for delivery in deliveries:
+        if delivery.effects and is_over(dict(delivery.record.headers), config.now()):
+            yield from expire_unless_begun(config, delivery)
+        if delivery.handler is EXPIRED:
+            delivery.uses = ()
+
+
+def _find_marked_ahead_s(part: Sequence[Delivery]) -> float:
+    """Returns how far ahead these messages may take slots while their start marker is open."""
+    return AHEAD_MAX_S if part[0].was_passed_over else _MARKED_S
 
 
 def _use_of(limit: Limit, delivery: Delivery) -> Use:
