@@ -10,6 +10,7 @@ waits only briefly, lets the queue pass, and tries again.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import closing
 from time import sleep
@@ -23,7 +24,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
-from bothends.stores.shape import Shape, shape_of
+from bothends.stores.shape import Shape, never_on_first_line, shape_of
 from bothends.stores.steps import Sql, Steps, run
 from bothends.system.processes import lives
 from bothends.telemetry import logs
@@ -53,6 +54,7 @@ NOT_ROLLING = "workers and relays of the earlier release cannot run on the new t
 _FROZEN_S = 30.0
 """Seconds without a statement after which the server ends a migration, which frees its tables."""
 _FIRST_LINE = "first_line"
+_ALTERED = re.compile(r"alter table (?:\{s\}\.)?(\w+)")
 _IN_USE = ("0A000", "2BP01")
 """PostgreSQL's errors for a column or table that a view, a rule or a policy uses."""
 _WORKERS_RUN, _SLOT_TOO_SMALL = "BE003", "BE004"
@@ -152,10 +154,21 @@ def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
     finish = ""
     if found.first_line:
         first, finish = carry_over(store.dialect.name)
-        undone = [(f"{m.name} down", m.down) for m in reversed(every) if m.number in found.stray]
+        undone = [(f"{m.name} down", _undo_stray(store, m)) for m in reversed(every) if m.number in found.stray]
         steps = [*undone, (f"{_FIRST_LINE} up", first), *steps]
     rolling = not found.first_line and not 0 < now < _oldest_code(every[now:target])
     return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling)
+
+
+def _undo_stray(store: Store, migration: Migration) -> str:
+    """Returns the way down of a migration that has run on the tables of the first release. It has failed to alter the tables
+    that are not among those, so there is nothing to undo in them."""
+    absent = never_on_first_line(store.dialect.name)
+    return "".join(
+        f"{statement};\n"
+        for statement in statements(migration.down, "{s}")
+        if not ((altered := _ALTERED.match(statement)) and altered[1] in absent)
+    )
 
 
 def _oldest_code(applied: Sequence[Migration]) -> int:

@@ -18,7 +18,7 @@ from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["Columns", "Shape", "columns_file", "shape_of"]
+__all__ = ["Columns", "Shape", "columns_file", "never_on_first_line", "shape_of"]
 
 Columns = Mapping[str, frozenset[str]]
 """The names of the columns, by table."""
@@ -100,6 +100,11 @@ def _known(dialect: str, *, first_line: bool = False) -> Mapping[int, Columns]:
         tables |= {table: frozenset(names.split()) for table, names in changed.items()}
         known[int(version)] = {table: names for table, names in tables.items() if names}
     return known
+
+
+def never_on_first_line(dialect: str) -> frozenset[str]:
+    """Returns the tables that the stray migrations count on, and that neither they nor the first release have made."""
+    return frozenset(_known(dialect)[_STAMPED].keys() - _known(dialect, first_line=True)[_FIRST_LINE_VERSION].keys())
 
 
 def shape_of(admin: AdminSteps, latest: int) -> Steps[Shape]:

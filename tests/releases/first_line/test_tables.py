@@ -115,7 +115,7 @@ def test_the_script_for_todays_version_5_fails_on_them(site, store):
 def test_the_first_tables_are_upgraded_after_a_client_ran_the_wrong_script_in_spite_of_its_errors(store):
     with closing(store.connect()) as connection:
         for statement in statements(schema.script(store, since=5), ""):
-            with suppress(psycopg.errors.UndefinedColumn, sqlite3.OperationalError):
+            with suppress(psycopg.errors.UndefinedColumn, psycopg.errors.UndefinedTable, sqlite3.OperationalError):
                 connection.execute(Sql(statement, rows=False))
     assert (schema.status(store).version, schema.status(store).ok) == (newest(), False)
     schema.apply(store)
