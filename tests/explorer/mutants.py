@@ -25,6 +25,7 @@ from bothends.handling.running import once as effects
 from bothends.handling.running.handler_scope import HandlerScope
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.blame import Blame
 from bothends.handling.transactions.commands import Control
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.handling.transactions.transaction import HandlerTransaction
@@ -209,7 +210,7 @@ def _swallowing_commit(plain: Any) -> Any:
             yield from plain(self, transaction, last=last)
         except Exception:
             if last:
-                self.marker_id = None
+                self.marker.id = None
 
     return commit
 
@@ -375,7 +376,7 @@ MUTANTS = [
     Mutant("a failed COMMIT passes", HandlerTransaction, "_check_and_commit", _swallowing_commit),
     Mutant("an outage ends a batch as done", Batch, "commands", _outage_is_done),
     Mutant("COMMIT rolls back", HandlerTransaction, "_check_and_commit", _rolling_back),
-    Mutant("a failed run is not charged", HandlerTransaction, "_count_failed_attempt", nothing),
+    Mutant("a failed run is not charged", Blame, "_count_failed_attempt", nothing),
     Mutant("a failed run is not rolled back", SqliteConnection, "rollback", _without_rollback),
     Mutant("emitted events are not written", SqliteOutbox, "add", answers(None)),
     Mutant("emitted events are committed apart", SqliteOutbox, "add", committed_after),

@@ -128,9 +128,9 @@ def test_a_suspects_retry_whose_commit_landed_without_an_answer_is_no_dead_lette
     commit = retry._check_and_commit
 
     def unanswered(*arguments, **options):
-        marker = retry.marker_id
+        marker = retry.marker.id
         yield from commit(*arguments, **options)
-        retry.marker_id, retry._check_and_commit = marker, commit
+        retry.marker.id, retry._check_and_commit = marker, commit
         raise Unattributed(HandlerTimeout("COMMIT took too long"))
 
     retry._check_and_commit = unanswered

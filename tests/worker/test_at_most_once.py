@@ -89,10 +89,10 @@ def test_a_parked_message_whose_commit_got_no_answer_is_no_dead_letter(desk: Des
     commit, unanswered = KeyRetry._check_and_commit, [StoreUnavailable("the answer was lost")]
 
     def commit_unanswered_once(self: KeyRetry, *args: Any, **options: Any) -> Any:
-        marker_id = self.marker_id
+        marker_id = self.marker.id
         yield from commit(self, *args, **options)
         if unanswered:
-            self.marker_id = marker_id  # it is cleared only after an answer
+            self.marker.id = marker_id  # it is cleared only after an answer
             raise unanswered.pop()
 
     monkeypatch.setattr(KeyRetry, "_check_and_commit", commit_unanswered_once)

@@ -71,7 +71,7 @@ def test_a_failed_call_is_made_again_one_by_one_and_only_the_bad_one_is_charged(
     assert calls == [["1", "2", "3", "4"], ["1"], ["2"], ["1"], ["2"], ["3"]]  # "2" fails behind "1", and then alone
     assert desk.attempts() == [("1", 1), ("3", 1)]
     assert desk.rows("id, attempts, reason", "parked") == [("2", 1, "handler_error"), ("4", 0, "behind")]
-    assert [failed_together("shop.stock", *parted)[:7] for parted in batch.failed_batch_calls] == [
+    assert [failed_together("shop.stock", *parted)[:7] for parted in batch.blame.failed_batch_calls] == [
         ("shop.stock", "apart", "order.placed", "1", 0, "handler_error", "with 4 messages: ValueError: bad"),
     ]
 

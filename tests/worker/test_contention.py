@@ -81,13 +81,13 @@ def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: D
     runner = desk.runner()
     batch = Batch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
     met = threading.Event()
-    original = batch._handle_lock_conflict
+    original = batch.blame.handle_lock_conflict
 
     def contention(part: Any, contended: Any) -> Any:
         met.set()
         return original(part, contended)
 
-    batch._handle_lock_conflict = contention  # type: ignore[method-assign]
+    batch.blame.handle_lock_conflict = contention  # type: ignore[method-assign]
     thread = threading.Thread(target=runner.drive, args=(batch.commands(),))
     thread.start()
     assert met.wait(HANG_S)
@@ -95,7 +95,7 @@ def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: D
     join(thread)
     other.close()
     runner.close()
-    assert batch.contended
+    assert batch.blame.contended
     assert [d.outcome.value for d in batch.deliveries if d.outcome] == ["processed", "processed"]
     assert desk.sql("select amount from stock where sku in (:a, :b)", a=f"{name}-a", b=f"{name}-b") == [(0,), (0,)]
 

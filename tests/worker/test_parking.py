@@ -82,7 +82,7 @@ def try_deliver(desk: Desk, records: list[Any], runner: Any) -> bool:
     """One try to deliver without waiting for locks; False where one is held."""
     batch = Batch(desk.config, desk.read(*records))
     batch._choose_lock_timeout_ms = lambda part: 20  # type: ignore[method-assign]
-    batch._handle_lock_conflict = give_up  # type: ignore[method-assign]
+    batch.blame.handle_lock_conflict = give_up  # type: ignore[method-assign]
     try:
         runner.drive(batch.commands())
     except Released:

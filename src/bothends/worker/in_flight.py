@@ -543,7 +543,7 @@ class InFlight:
 
     def should_give_back(self, work: Work) -> bool:
         """Returns whether work that has written and run nothing should be given back, and not wait for a connection."""
-        is_untouched = not work.begun and (work.transaction is None or work.transaction.marker_id is None)
+        is_untouched = not work.begun and (work.transaction is None or work.transaction.marker.id is None)
         is_acknowledged = self._acknowledged_first and bool(work.items)  # no other member would get them
         return is_untouched and not is_acknowledged and (self.phase is not Phase.RUNNING or not self.may_begin(work))
 
@@ -693,5 +693,5 @@ class InFlight:
 
 
 def _markers_of(works: Iterable[Work]) -> list[int]:
-    runs = [work.transaction.marker_id for work in works if work.transaction is not None]
+    runs = [work.transaction.marker.id for work in works if work.transaction is not None]
     return [run for run in runs if run is not None]

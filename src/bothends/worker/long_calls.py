@@ -67,7 +67,7 @@ def _find_long_calls(workers: Sequence[SharedState]) -> dict[_NoteKey, OpenCall]
         long_before_s = worker.config.batch_sizer.clock() - LONG_S
         with worker.in_flight_lock as in_flight:
             for work in in_flight.unsettled_work():
-                call = None if work.transaction is None else work.transaction.open_call
+                call = None if work.transaction is None else work.transaction.calls.open_call
                 if call is not None and call.began_s <= long_before_s:
                     found[worker.config.worker, call.run, in_flight.session_of(work)] = call
     return found

@@ -43,7 +43,7 @@ def report_outcomes(
         trace_outcomes(spans, group, deliveries)
     if (reporting := sentry.active()) is not None:
         report_dead(reporting, group, deliveries)
-    for parted, error in transaction.failed_batch_calls:
+    for parted, error in transaction.blame.failed_batch_calls:
         shared.observe(failed_together(group, parted, error))
     for delivery in deliveries:
         if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
@@ -53,7 +53,7 @@ def report_outcomes(
                 _call_after_dead(shared, delivery)
                 _log_missed_on_dead(group, delivery)
     log_discarded_runs(shared, transaction)
-    slowest = transaction.slowest_run
+    slowest = transaction.calls.slowest_run
     if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
         _warn_of_slow_sqlite_handler(shared, *slowest)
 

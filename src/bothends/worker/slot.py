@@ -266,7 +266,7 @@ class Slot:
         if "parked" in counts or work.lease is not None:
             self._shared.wake.set()
         report_outcomes(self._shared, transaction, deliveries, counts, now_s - began_s)
-        size = self._batch_size * (_SHRINK if transaction.contended else _GROW)
+        size = self._batch_size * (_SHRINK if transaction.blame.contended else _GROW)
         self._batch_size = min(max(1.0, size), float(self._config.consumer.batch_max))
         self.permit.work = Work(self._index)
 

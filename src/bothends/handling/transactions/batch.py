@@ -11,17 +11,18 @@ runs in a call of its own, which shows the one to blame.
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
-from itertools import takewhile
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
 from bothends.errors import StoreUnavailable, Undecodable
 from bothends.events import queue_of
+from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.dead_letter_topic import redrive_republished
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
+from bothends.handling.transactions.handler_calls import compute_deadline_s
 from bothends.handling.transactions.old_copies import (
     find_reason_to_refuse,
     mark_former_types,
@@ -31,6 +32,7 @@ from bothends.handling.transactions.old_copies import (
 )
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.sequences import find_out_of_sequence
+from bothends.handling.transactions.start_marker import BatchStartMarker
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
@@ -45,18 +47,16 @@ class Batch(HandlerTransaction):
     """Handles new messages, in the order of their partitions. ``commands()`` yields the commands and sets the outcomes. After
     ``StoreUnavailable`` it may be called again for a new connection, and goes on where it was."""
 
+    marker: BatchStartMarker
+
     def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
-        super().__init__(config)
+        super().__init__(config, BatchStartMarker(config, deliveries, duplicates))
         self.deliveries = deliveries
         if config.former_types:  # first: a record that is marked as recovered may well be a first delivery
             mark_former_types(config, deliveries)
         if config.recovered:
             mark_recovered(config, deliveries)
         self._has_old_copies = any([delivery.resent is not None for delivery in deliveries])
-        self._duplicates = duplicates
-        """Messages that were in the inbox a moment ago."""
-        self._in_start_marker: Sequence[Delivery] = ()
-        """The messages of the start marker."""
         self._is_out_of_time = False
         """Whether a transaction took longer than it should. The rest then goes back to the thread, which makes smaller
         batches."""
@@ -66,7 +66,7 @@ class Batch(HandlerTransaction):
             yield from fetch_schemas(self.config.registry, self.deliveries)
             if self._has_old_copies:
                 mark_skipped_copies(self.config, self.deliveries)
-            until_s = self._compute_deadline_s()
+            until_s = compute_deadline_s(self.config)
             while not self._is_out_of_time and (pending := [d for d in self.deliveries if d.outcome is None]):
                 if self._passage is not None and self._has_waited_too_long(pending, until_s):
                     break
@@ -75,10 +75,10 @@ class Batch(HandlerTransaction):
                 yield from self._try_transaction(part)
                 if part[0].effects and part[0].outcome is not None and self.config.batch_sizer.clock() > until_s:
                     break  # each has a transaction of its own, and the rest is untried
-            yield from self._execute_bookkeeping(self._delete_start_marker())
+            yield from execute_bookkeeping(self.marker.delete())
         except Released:
             yield Control.ROLLBACK
-            yield from self._delete_start_marker()
+            yield from self.marker.delete()
             raise
         except StoreUnavailable:
             yield Control.ROLLBACK
@@ -89,28 +89,11 @@ class Batch(HandlerTransaction):
         is_untried = not any(delivery.begun for delivery in pending) and pending[0].is_runnable
         return is_untried and len(pending) < len(self.deliveries) and self.config.batch_sizer.clock() > until_s
 
-    def _write_start_marker(self, deliveries: Sequence[Delivery], *, alone: bool = False) -> Commands[None]:
-        """Commits one start marker for all messages that are left. A crash suspect gets one of its own. Known duplicates
-        are left out, or each would run alone after a crash. One name must stay: a marker is deleted with its last suspect.
-
-        A message with effects gets a marker of its own too, so that other workers wait only for the call that has begun."""
-        if self.marker_id is not None and deliveries[0] in self._in_start_marker:
-            return
-        yield from self._delete_start_marker()  # a duplicate's COMMIT leaves it
-        left = list(deliveries)
-        if self._suspect is None and self._passage is None and not left[0].effects:
-            left = list(
-                takewhile(lambda d: d.waiting is not None or not d.effects, [d for d in self.deliveries if d.outcome is None])
-            )
-        self._in_start_marker = left
-        yield from super()._write_start_marker([d for d in left if d.name not in self._duplicates] or left[:1], alone=alone)
-
     def _is_last_of_start_marker(self, part: Sequence[Delivery]) -> bool:
         """Returns whether this transaction may delete the start marker, because none of its messages is left to run."""
         if self._suspect is not None or self._is_out_of_time or len(part) == len(self.deliveries):
             return True
-        within = set(map(id, part))
-        return not any(d.outcome is None and id(d) not in within for d in self._in_start_marker)
+        return not self.marker.is_needed_after(part)
 
     def _check_may_commit(self) -> Commands[None]:
         """Raises Released if this worker must not commit. A run that has outlasted its partition counts on the next reader to
@@ -126,14 +109,14 @@ class Batch(HandlerTransaction):
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE
         writes = PendingWrites()
-        transaction, fresh, waiting = yield from self._execute_bookkeeping(self._begin_and_deduplicate(part, writes))
+        transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate(part, writes))
         settled = {id(delivery) for delivery, _ in writes.outcomes}
         runs = [d for d in part if id(d) not in settled and not self._settle_if_not_runnable(d, waiting, writes)]
         if self.config.consumer.sequenced:
-            runs = yield from self._execute_bookkeeping(self._settle_out_of_sequence(runs, writes))
-        left = yield from self._call_handlers(runs, writes)
+            runs = yield from execute_bookkeeping(self._settle_out_of_sequence(runs, writes))
+        left = yield from self.calls.call_all(runs, writes, self._record_success, self._passage)
         if left:
-            yield from self._execute_after_handlers(self._postpone_unhandled(part, left, fresh, writes))
+            yield from self.calls.execute_afterwards(self._postpone_unhandled(part, left, fresh, writes))
         yield from self._write_and_commit(part, writes, transaction)
 
     def _settle_out_of_sequence(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
@@ -144,7 +127,7 @@ class Batch(HandlerTransaction):
         return [delivery for delivery in runs if delivery not in found]
 
     def _write_and_commit(self, part: Sequence[Delivery], writes: PendingWrites, transaction: str | None) -> Commands[None]:
-        yield from self._execute_after_handlers(writes.write(self.config))
+        yield from self.calls.execute_afterwards(writes.write(self.config))
         yield from self._check_and_commit(transaction, last=self._is_last_of_start_marker(part))
         for delivery, outcome in writes.outcomes:
             delivery.outcome = outcome
@@ -358,10 +341,10 @@ class Batch(HandlerTransaction):
         or a resent one."""
         yield Control.FENCE
         writes = PendingWrites()
-        transaction, fresh, waiting = yield from self._execute_bookkeeping(self._begin_and_deduplicate([delivery], writes))
+        transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate([delivery], writes))
         if delivery.name in fresh and not writes.outcomes:
             if delivery.queue in waiting:
                 self._park_behind(delivery, waiting[delivery.queue], writes)
-            elif (yield from self._execute_bookkeeping(self._settle_out_of_sequence([delivery], writes))):
+            elif (yield from execute_bookkeeping(self._settle_out_of_sequence([delivery], writes))):
                 raise Contended(Superseded("the key was freed in this moment"))
         yield from self._write_and_commit([delivery], writes, transaction)

@@ -15,12 +15,14 @@ from itertools import takewhile
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import InboxState, KeyState, Outcome
 from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting, problem_failure, read_stored
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.reused_ids import find_reused_ids
 from bothends.handling.transactions.sequences import find_out_of_sequence
+from bothends.handling.transactions.start_marker import StartMarker
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
@@ -57,7 +59,7 @@ class KeyRetry(HandlerTransaction):
     writes_class = _KeyWrites
 
     def __init__(self, config: ConsumerConfig, lease: Lease) -> None:
-        super().__init__(config)
+        super().__init__(config, StartMarker(config))
         self.lease = lease
         self.done: list[Delivery] = []
         """The messages that were settled, with their outcomes."""
@@ -76,7 +78,7 @@ class KeyRetry(HandlerTransaction):
             until_s = batch_sizer.clock() + _KEY_TIME_FACTOR * batch_sizer.transaction_s
             while not self._finished and len(self.done) < RETRIED_MAX:
                 if not self._unsettled:
-                    yield from self._execute_bookkeeping(self._fetch_parked_messages())
+                    yield from execute_bookkeeping(self._fetch_parked_messages())
                     if not self._unsettled:
                         break
                 yield from fetch_schemas(self.config.registry, self._unsettled)
@@ -85,10 +87,10 @@ class KeyRetry(HandlerTransaction):
                     yield from self._try_transaction(part)
                 if len(self.done) > settled and batch_sizer.clock() > until_s:  # else a failed run's charge is not stored yet
                     break
-            yield from self._execute_bookkeeping(self._release_marker_and_lease())
+            yield from execute_bookkeeping(self._release_marker_and_lease())
         except Released:
             yield Control.ROLLBACK
-            yield from self._delete_start_marker()
+            yield from self.marker.delete()
             yield from self.inbox.give_up(self.config.number, self.lease)
             raise
         except StoreUnavailable:
@@ -114,7 +116,7 @@ class KeyRetry(HandlerTransaction):
         self._finished = freed or not is_leased
 
     def _release_marker_and_lease(self) -> Commands[None]:
-        yield from self._delete_start_marker()
+        yield from self.marker.delete()
         if not self._finished:
             yield from self.inbox.give_up(self.config.number, self.lease)
             self._finished = True
@@ -145,22 +147,22 @@ class KeyRetry(HandlerTransaction):
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE
         settled = _KeyWrites()
-        transaction, taken = yield from self._execute_bookkeeping(self._begin_and_take_parked(part))
+        transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked(part))
         runs: list[Delivery] = []
         for delivery in part:
             if delivery not in taken:
-                yield from self._execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
+                yield from execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
                 continue
             if delivery.is_runnable:
                 if delivery.sequence is None or (
-                    yield from self._execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))
+                    yield from execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))
                 ):
                     runs.append(delivery)
             elif not self._settle_if_not_runnable(delivery, settled):
                 break
-        left = yield from self._call_handlers(runs, settled)
+        left = yield from self.calls.call_all(runs, settled, self._record_success, self._passage)
         if left and self.config.consumer.inbox:
-            yield from self._execute_after_handlers(
+            yield from self.calls.execute_afterwards(
                 self.inbox.put_back(self.config.number, [delivery.name for delivery in left])
             )
         yield from self._write_and_commit(part, settled, transaction)
@@ -296,8 +298,8 @@ class KeyRetry(HandlerTransaction):
 
     def _write_and_commit(self, part: Sequence[Delivery], settled: _KeyWrites, transaction: str | None) -> Commands[None]:
         """Updates the key's row, then commits."""
-        yield from self._execute_after_handlers(settled.write(self.config))
-        freed = yield from self._execute_after_handlers(self._update_key_state(settled))
+        yield from self.calls.execute_afterwards(settled.write(self.config))
+        freed = yield from self.calls.execute_afterwards(self._update_key_state(settled))
         yield from self._check_and_commit(transaction, last=True)
         for delivery, outcome in settled.outcomes:
             delivery.outcome = outcome
@@ -350,10 +352,10 @@ class KeyRetry(HandlerTransaction):
 
     def _settle_without_handler(self, delivery: Delivery) -> Commands[None]:
         settled = _KeyWrites()
-        transaction, taken = yield from self._execute_bookkeeping(self._begin_and_take_parked([delivery]))
+        transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked([delivery]))
         if delivery not in taken:
-            yield from self._execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
-        elif (yield from self._execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))):
+            yield from execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
+        elif (yield from execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))):
             raise Contended(Superseded("it is parked again"))
         yield from self._write_and_commit([delivery], settled, transaction)
 

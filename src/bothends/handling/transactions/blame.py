@@ -1,0 +1,187 @@
+"""Decides who is to blame for a transaction that has failed. Charges that message, or makes the next transactions smaller
+until one shows it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from bothends.core.backoff import Backoff
+from bothends.core.consuming import describe_error, judge, judge_crash
+from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.commands import (
+    Commands,
+    Pause,
+)
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.crash_suspects import CrashSuspect
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.handler_calls import HandlerCalls, may_call_user_code
+from bothends.handling.transactions.on_dead import plan_on_dead
+from bothends.handling.transactions.outage_gate import OutageFailure
+from bothends.handling.transactions.verdict import (
+    Contended,
+    caused,
+    may_be_excused,
+)
+from bothends.stores.connection import PipelineGivenUp
+from bothends.telemetry import logs, sentry
+
+__all__ = ["Blame"]
+
+CONTENDED_SHARE = 2
+"""A batch that met a lock is divided by this number: into halves, then into halves of these, down to single messages."""
+CONTENTIONS_MAX = 50
+"""Deadlocks and serialization failures that one message may meet before they count as a failed run."""
+_LOCK_CONFLICT_BACKOFF = Backoff(0.001, 0.05)
+_log = logs.get("worker")
+
+
+class Blame:
+    """Judges the failures of one work, after their rollback. A charge is noted in the ``Delivery``, and the message's next
+    transaction stores it."""
+
+    def __init__(self, config: ConsumerConfig, calls: HandlerCalls) -> None:
+        self._config = config
+        self._calls = calls
+        self.messages_max: int | None = 1 if config.consumer.at_most_once else None
+        """Most messages per transaction for the rest of this work; None for no limit."""
+        self.contended = False
+        """Whether a transaction met a lock. The next batches should then be smaller."""
+        self.failed_batch_calls: list[tuple[Sequence[Delivery], BaseException]] = []
+        """Failed calls with several messages, for the observer. If each message then succeeds alone, nothing else reports
+        the failure."""
+
+    def handle_failed_call(self, deliveries: Sequence[Delivery], error: BaseException) -> Commands[None]:
+        head = deliveries[0]
+        is_alone = len(deliveries) == 1 and not self._calls.succeeded_count and self._calls.on_dead is None
+        if is_alone and (outage := (yield from self._config.outages.note_failure(self._config, head, error))) is not None:
+            self._count_failed_attempt(head, error, outage)
+        else:
+            self._attribute_failure(deliveries, error)
+
+    def handle_timeout(self, culprits: Sequence[Delivery], error: BaseException) -> None:
+        """A single culprit is charged, unless it may have waited for another message's pipelined write. From now on each
+        message has a transaction of its own, so that the next timeout cannot undo the storing of this one."""
+        self.messages_max = 1
+        if not self._calls.pipelined:
+            self._attribute_failure(culprits, error)
+
+    def note_commit(self, head: Delivery) -> None:
+        """If a message has failed after others and succeeds alone, transactions get no more messages than those."""
+        if head.preceding_runs:
+            self.messages_max = min(head.preceding_runs, self.messages_max or head.preceding_runs)
+
+    def disable_pipelining(self, part: Sequence[Delivery], error: BaseException) -> None:
+        """Lets these messages run again without a pipeline, and logs why."""
+        # The text of any other error may quote any of the messages.
+        reason = error.why if isinstance(error, PipelineGivenUp) else type(error).__name__
+        _log.warning(
+            "pipeline_failed",
+            consumer=self._config.consumer.name,
+            messages=len(part),
+            reason=reason,
+            effect="these messages run again without a pipeline; no attempt is counted",
+        )
+        for delivery in part:
+            delivery.must_run_unbatched |= delivery.pipelined
+
+    def handle_lock_conflict(self, part: Sequence[Delivery], contended: Contended) -> Commands[None]:
+        """Prepares another try in smaller transactions. Counts a failed run only after ``CONTENTIONS_MAX`` tries, and
+        never if the worker's own statements were blocked, since no message is to blame for that."""
+        error = contended.error
+        self.contended = True
+        _log.debug("lock_conflict", consumer=self._config.consumer.name, messages=len(part))
+        head = part[0]
+        if len(part) > 1:
+            self.messages_max = max(1, len(part) // CONTENDED_SHARE)
+            return
+        head.contentions += 1
+        if head.contentions > CONTENTIONS_MAX:
+            if contended.early or not may_call_user_code(head):
+                head.contentions = 0
+                raise StoreUnavailable(f"every try of the transaction met a lock: {describe_error(error)}") from error
+            head.contentions = 0
+            self._count_failed_attempt(head, error)
+        yield Pause(_LOCK_CONFLICT_BACKOFF.after(head.contentions + 1) * self._config.random())
+
+    def handle_unattributed_failure(self, part: Sequence[Delivery], error: BaseException) -> None:
+        if len(part) > 1:
+            self.messages_max = 1
+        elif may_call_user_code(part[0]):
+            self._count_attempt_unless_excused(part[0], error)
+        else:
+            raise StoreUnavailable(f"the outcome of a message cannot be stored: {describe_error(error)}") from error
+
+    def fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
+        """With ``at_most_once``, a run that has begun and was not committed counts as failed, whatever has undone it."""
+        if self._config.consumer.at_most_once and delivery.begun and delivery.failure is None:
+            self._count_failed_attempt(
+                delivery,
+                StoreUnavailable("the run was undone, or its COMMIT got no answer; with at_most_once nothing is run twice"),
+            )
+
+    def count_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:
+        """Charges a message with the deaths of this process while it ran alone. After too many it is dead without another
+        run."""
+        if delivery.failure is not None:
+            return
+        delivery.crashes = max(delivery.crashes, suspect.crashes)
+        failure = judge_crash(
+            self._config.retry_of(delivery.handler),
+            attempts=delivery.attempts,
+            crashes=delivery.crashes,
+            history=delivery.history,
+            at=self._config.now(),
+        )
+        if failure is not None:
+            delivery.charge(failure)
+            plan_on_dead(self._config, delivery)
+
+    def _attribute_failure(self, deliveries: Sequence[Delivery], error: BaseException) -> None:
+        """Charges a failed run to its message, if only that message can be to blame. Several messages of one call get
+        calls of their own. A message that ran after others in its transaction runs again alone, since their writes may
+        have made it fail."""
+        if len(deliveries) > 1:
+            self.failed_batch_calls.append((deliveries, error))
+            for delivery in deliveries:
+                delivery.must_run_unbatched = True
+        elif self._calls.succeeded_count:
+            deliveries[0].preceding_runs = self._calls.succeeded_count
+        else:
+            self._count_attempt_unless_excused(deliveries[0], error)
+
+    def _count_attempt_unless_excused(self, delivery: Delivery, error: BaseException) -> None:
+        """Counts a failed attempt, unless the database may have caused it. Only one timeout of a message is excused, so that
+        it does not run for ever."""
+        if (
+            self._calls.disconnected_while_cancelling or may_be_excused(error, self._calls.find_silent_side())
+        ) and not delivery.timeout_excused:
+            delivery.timeout_excused = True
+        else:
+            self._count_failed_attempt(delivery, error)
+
+    def _count_failed_attempt(self, delivery: Delivery, error: BaseException, outage: OutageFailure | None = None) -> None:
+        if delivery.on_dead is not None:  # the dead letter stays as it is
+            delivery.on_dead.fail(error)
+            return
+        judged = partial(
+            judge,
+            self._config.retry_of(delivery.handler) if outage is None else outage.retry,
+            attempts=delivery.attempts,
+            crashes=delivery.crashes,
+            history=delivery.history,
+            at=self._config.now(),
+            jitter=self._config.random(),
+            hide=delivery.hide,
+            about=delivery.about_run,
+        )
+        failure = judged(error) if outage is None else outage.applied_to(judged(error), error)
+        # No later run will notice an unknown outcome, or only after the outage.
+        if (failure.fate == "dead" or outage is not None) and (unknown := list((delivery.unknown or {}).values())):
+            failure = judged(error := caused(unknown[0], error))
+        if failure.fate == "dead" and sentry.active() is not None:
+            delivery.error = error
+        delivery.charge(failure)
+        plan_on_dead(self._config, delivery, error)

@@ -1,0 +1,31 @@
+"""Says what an error means in the statements that a worker sends before its handlers run."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from bothends.core.consuming import describe_error
+from bothends.errors import StoreUnavailable
+from bothends.handling.transactions.commands import (
+    Commands,
+    Released,
+)
+from bothends.handling.transactions.verdict import (
+    Contended,
+)
+from bothends.stores.faults import StoreFault, fault_of
+
+__all__ = ["execute_bookkeeping"]
+
+
+def execute_bookkeeping(steps: Commands[Any]) -> Commands[Any]:
+    """Runs the worker's own SQL while no handler has run in the transaction. An error is then an outage, never a
+    failed run."""
+    try:
+        return (yield from steps)
+    except Released:
+        raise
+    except Exception as error:
+        if fault_of(error) is StoreFault.CONTENTION:
+            raise Contended(error, early=True) from error
+        raise StoreUnavailable(f"the inbox cannot be used: {describe_error(error)}") from error

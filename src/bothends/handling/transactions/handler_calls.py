@@ -1,0 +1,225 @@
+"""Calls the handlers of a transaction, and raises the verdict on a run that went wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from bothends.core.batch_calls import grouped
+from bothends.core.message_names import task_of
+from bothends.errors import Undecodable
+from bothends.handling.transactions.bookkeeping import execute_bookkeeping
+from bothends.handling.transactions.commands import (
+    Commands,
+    HandlerCall,
+    HandlerResult,
+    NotBegun,
+    Released,
+    SendPipeline,
+)
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.delivery import Delivery, OwedCall
+from bothends.handling.transactions.discarded_runs import DiscardedRuns
+from bothends.handling.transactions.gates import Passage
+from bothends.handling.transactions.marker_calls import OpenCall
+from bothends.handling.transactions.pending_writes import PendingWrites
+from bothends.handling.transactions.start_marker import StartMarker
+from bothends.handling.transactions.verdict import (
+    HandlerFailed,
+    Silence,
+    is_cut_off,
+    verdict,
+    verdict_at_end,
+)
+
+__all__ = ["HandlerCalls", "compute_deadline_s", "may_call_user_code"]
+
+T = TypeVar("T")
+W = TypeVar("W", bound=PendingWrites)
+
+_OVERTIME_FACTOR = 2
+"""A transaction ends early if it takes this many times as long as it should. Smaller delays are accepted, since one more
+COMMIT would cost more."""
+
+
+class HandlerCalls:
+    """Makes the calls of one work, and knows what has happened in its current transaction. It charges no message."""
+
+    def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: DiscardedRuns) -> None:
+        self._config = config
+        self._marker = marker
+        self._discarded_runs = discarded_runs
+        self.open_call: OpenCall | None = None
+        """The call that runs now, unless the start marker names it. The heartbeat thread reads this."""
+        self.slowest_run: tuple[float, Delivery] | None = None
+        """The message whose run has left its transaction open for longest, with the seconds."""
+        self.on_dead: OwedCall | None = None
+        """Set while the current transaction stores a dead letter whose type has an ``on_dead`` function."""
+        self.succeeded_count = 0
+        """Number of messages that have run without an error in the open transaction."""
+        self.pipelined: list[Delivery] = []
+        """The messages of the open transaction whose writes may not have been sent yet."""
+        self.disconnected_while_cancelling = False
+        """Whether a run of the open transaction has lost its connection in a cancelled statement."""
+        self._has_several_messages = False
+        """Whether the current transaction has several messages."""
+        self._read_silence: Callable[[], Silence] = lambda: Silence.NONE
+        self._handler_overran = False
+        """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
+
+    def reset(self, part: Sequence[Delivery]) -> None:
+        """Forgets the last transaction, since one with these messages is about to begin."""
+        self.succeeded_count = 0
+        self._has_several_messages = len(part) > 1
+        self.pipelined = []
+        self._read_silence = self._config.watch()
+        self._handler_overran = False
+        self.disconnected_while_cancelling = False
+
+    def call_all(
+        self,
+        runs: Sequence[Delivery],
+        writes: W,
+        record_success: Callable[[Sequence[Delivery], W], None],
+        passage: Passage | None,
+    ) -> Commands[list[Delivery]]:
+        """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
+        longer begin."""
+        if self.on_dead is not None:
+            yield from self._call_on_dead(self.on_dead, writes)
+        batch_sizer = self._config.batch_sizer
+        groups = self._group_into_handler_calls(runs)
+        until_s = compute_deadline_s(self._config)
+        if passage is not None:
+            until_s = min(until_s, passage.find_deadline_s(runs))
+        may_pipeline = self._config.pipeline and len(groups) > 1
+        ran = 0
+        for group in groups:
+            if ran and batch_sizer.clock() > until_s:
+                break
+            if may_pipeline and group[0].pipelined:
+                self.pipelined += group
+            elif self.pipelined:
+                yield from self._send_pipeline()
+            try:
+                called = yield from self.call(group)
+            except NotBegun:
+                if not ran:
+                    raise
+                del self.pipelined[-len(group) :]
+                break
+            writes.rows_added = called.rows_added
+            record_success(group, writes)
+            ran += 1
+        yield from self._send_pipeline()
+        return [delivery for left in groups[ran:] for delivery in left]
+
+    def call(
+        self,
+        deliveries: Sequence[Delivery],
+        enter: Callable[[Delivery], Commands[None]] | None = None,
+    ) -> Commands[HandlerResult]:
+        """Runs the handler. Raises the error that a failure means for the transaction."""
+        try:
+            for delivery in deliveries:
+                delivery.begin()
+        except Undecodable as error:
+            raise HandlerFailed(error, deliveries) from error
+        batch_sizer = self._config.batch_sizer
+        head = deliveries[0]
+        assert head.handler is not None
+        began_s = batch_sizer.clock()
+        self._discarded_runs.runs.append(deliveries)
+        if self._marker.written_s is not None and self._marker.id is not None:
+            self.open_call = OpenCall(self._marker.id, deliveries, self._marker.written_s, began_s)
+        try:
+            called: HandlerResult = yield HandlerCall(deliveries, enter, bool(self.pipelined))
+        except NotBegun:
+            self._discarded_runs.runs.pop()
+            self.open_call = None
+            raise
+        self.open_call = None  # not in a ``finally``: an abandoned thread must not touch what its successor has set
+        seconds = batch_sizer.clock() - began_s - called.waited_s
+        batch_sizer.record_call(
+            head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message)
+        )
+        if enter is None and (self.slowest_run is None or seconds > self.slowest_run[0]):
+            self.slowest_run = seconds, head
+        self._handler_overran = self._handler_overran or seconds > self._config.timeout_of(head.handler)
+        if not called.is_good():
+            self._raise_verdict(called, deliveries)
+        self.succeeded_count += len(deliveries)
+        return called
+
+    def execute_afterwards(self, steps: Commands[T]) -> Commands[T]:
+        """Runs the worker's own SQL after the handlers have run. Any message of the transaction may have caused an error
+        in it."""
+        try:
+            return (yield from steps)
+        except Released:
+            raise
+        except Exception as error:
+            raise verdict_at_end(error, self.find_silent_side()) from error
+
+    def find_silent_side(self) -> Silence:
+        found = self._read_silence()
+        return Silence.PROCESS if found is Silence.NONE and self._handler_overran else found
+
+    def _group_into_handler_calls(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
+        """Returns the handler calls for these messages, as groups."""
+        if not self._config.consumer.has_batch_handlers:
+            return [(delivery,) for delivery in deliveries]
+        if len(handlers := {delivery.batch for delivery in deliveries}) == 1 and None not in handlers:
+            return [deliveries]
+        return list(grouped((d, d.ordering_key, d.batch) for d in deliveries))
+
+    def _call_on_dead(self, call: OwedCall, writes: PendingWrites) -> Commands[None]:
+        """Calls the function of the dead letter in ``writes``, if it may be called."""
+        if not (yield from execute_bookkeeping(call.claim(writes.stored))):
+            return
+        try:
+            writes.rows_added = (yield from self.call([call.stand_in])).rows_added
+        except Released as error:
+            if not self._config.consumer.at_most_once:
+                raise
+            raise HandlerFailed(error, [call.stand_in]) from error  # the message would not come again
+
+    def _send_pipeline(self) -> Commands[None]:
+        """Sends the writes that pipelined handlers have left, and waits for their results."""
+        if not self.pipelined:
+            return
+        batch_sizer = self._config.batch_sizer
+        began_s = batch_sizer.clock()
+        sent: HandlerResult = yield SendPipeline(self.pipelined)
+        if not sent.is_good():
+            self._raise_verdict(sent, self.pipelined)
+        batch_sizer.record_pipeline(self.pipelined, batch_sizer.clock() - began_s)
+        self.pipelined = []
+
+    def _raise_verdict(self, run: HandlerResult, deliveries: Sequence[Delivery]) -> None:
+        """Raises the verdict on a run that was not simply good, if there is one."""
+        if not run.usable:
+            for delivery in self.pipelined:  # only a run without a pipeline is sure to read why the connection is lost
+                delivery.must_run_unbatched = True
+            self.disconnected_while_cancelling = is_cut_off(run, self.find_silent_side())
+        found = verdict(
+            run,
+            deliveries,
+            together=self._has_several_messages,
+            pipelined=bool(self.pipelined),
+            silence=self.find_silent_side(),
+        )
+        if found is not None:
+            raise found
+
+
+def compute_deadline_s(config: ConsumerConfig) -> float:
+    """Returns when messages that begin now have taken too long, and the rest must be given back."""
+    return config.batch_sizer.clock() + _OVERTIME_FACTOR * config.batch_sizer.transaction_s
+
+
+def may_call_user_code(delivery: Delivery) -> bool:
+    """Returns whether the message's next transaction may call its handler, or its ``on_dead`` function."""
+    if delivery.failure is None:
+        return delivery.is_runnable
+    return delivery.on_dead is not None and delivery.on_dead.is_due

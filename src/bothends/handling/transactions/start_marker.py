@@ -1,0 +1,167 @@
+"""Writes and deletes the start marker, which shows after a crash what has run, and makes the runs wait that must not overlap
+with others: those of crash suspects, and copies of a task.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from itertools import takewhile
+
+import msgspec
+
+from bothends.core.backoff import Backoff
+from bothends.handling.transactions.bookkeeping import execute_bookkeeping
+from bothends.handling.transactions.commands import (
+    Commands,
+    Control,
+    Exclusive,
+    Lapse,
+    NotBegun,
+    Pause,
+    Turn,
+)
+from bothends.handling.transactions.consumer_config import ConsumerConfig
+from bothends.handling.transactions.crash_suspects import CrashSuspect, Name, names_of
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.marker_calls import call_of
+from bothends.stores.inbox_types import LAPSES_MAX
+
+__all__ = ["BatchStartMarker", "StartMarker"]
+
+_LAPSES_TRIES = 100
+"""Tries to store a suspect's lapses while another writer has SQLite's file. After them its next crash counts from zero."""
+_TURN_BACKOFF = Backoff(0.001, 0.02)
+_CROWD_BACKOFF = Backoff(0.02, 0.5)
+_COPY_BACKOFF = Backoff(0.05, 2.0)
+
+
+class StartMarker:
+    """The start marker of one work, which has at most one at a time. No transaction is open when a method is called."""
+
+    def __init__(self, config: ConsumerConfig) -> None:
+        self._config = config
+        self._inbox = config.store.inbox
+        self.id: int | None = None
+        """None while no marker is open. Other threads read this."""
+        self.written_s: float | None = None
+        """When the marker was written, if it has several messages."""
+
+    def write(
+        self, deliveries: Sequence[Delivery], *, suspect: CrashSuspect | None = None, alone: bool = False
+    ) -> Commands[None]:
+        """Commits the start marker, once per run of these messages. A suspect's marker also stores its number of crashes."""
+        if self.id is not None:
+            return
+        self.id = yield from self._inbox.mark_start(
+            self._config.number,
+            self._config.worker,
+            msgspec.json.encode([d.name for d in deliveries]).decode(),
+            alone=alone,
+            crashes=suspect.crashes if suspect else 0,
+            replaces=suspect.alone if suspect else (),
+            call=call_of(deliveries).encoded() if len(deliveries) == 1 else "",
+        )
+        self.written_s = None if len(deliveries) == 1 else self._config.batch_sizer.clock()
+        if suspect is not None:
+            suspect.alone.clear()
+
+    def write_ahead(self, part: Sequence[Delivery]) -> Commands[None]:
+        """Like ``write``, but the marker may also serve the transactions after this one."""
+        return self.write(part)
+
+    def delete(self) -> Commands[None]:
+        if self.id is not None:
+            yield from self._inbox.unmark_start([self.id])
+            self.id = None
+
+    def isolate_suspect(self, part: Sequence[Delivery], suspect: CrashSuspect) -> Commands[None]:
+        """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive."""
+        yield from self.delete()  # only before a run: it also shows whether a COMMIT without an answer landed
+        whole = suspect.lapses >= LAPSES_MAX
+        alone = (yield from self._wait_for_suspect_turn(part[0], suspect, whole=whole)) is Turn.EXCLUSIVE
+        yield from self.write(part, suspect=suspect, alone=alone)
+        assert self.id is not None
+        if lapses := suspect.lapses + (not alone):
+            for tries in range(1, _LAPSES_TRIES + 1):
+                if (yield from self._inbox.mark_lapses(self.id, lapses, alone=alone)):
+                    break
+                yield from _pause_before_run(_TURN_BACKOFF.after(tries))
+        if alone and not whole:
+            yield Lapse(self.id, lapses + 1)
+
+    def _wait_for_suspect_turn(self, delivery: Delivery, suspect: CrashSuspect, *, whole: bool) -> Commands[Turn]:
+        """Waits until a suspect may run."""
+        tries = 0
+        if suspect.is_in_crowd:
+            while not self._config.suspects.enter(delivery.name, suspect):
+                yield from _pause_before_run(_CROWD_BACKOFF.after(tries := tries + 1, self._config.random()))
+            return Turn.SHARED
+        while True:
+            turn: Turn = yield Exclusive(whole)
+            if turn is not Turn.WAIT:
+                return turn
+            yield from _pause_before_run(_TURN_BACKOFF.after(tries := tries + 1))
+
+    def wait_for_running_copies(self, delivery: Delivery) -> Commands[None]:
+        """Waits while another run has a copy of this call of a task, which has no key, no inbox row yet and no ``ctx.once``.
+
+        Each run looks after its own start marker is committed, so at least one of two sees the other. It waits without a
+        marker, or both might wait."""
+        config = self._config
+        tries = 0
+        until_s = config.batch_sizer.clock() + config.claim_s
+        while config.batch_sizer.clock() < until_s:
+            markers = yield from execute_bookkeeping(self._inbox.markers(config.number, ""))
+            others = [run for run in markers if run.id != self.id]
+            if not any(run.is_working and run.age_s < config.claim_s and delivery.name in names_of(run) for run in others):
+                return
+            yield from execute_bookkeeping(self.delete())
+            yield from _pause_before_run(_COPY_BACKOFF.after(tries := tries + 1, config.random()))
+            yield from execute_bookkeeping(self.write([delivery]))
+
+
+class BatchStartMarker(StartMarker):
+    """The start marker of new messages, which may last for several transactions."""
+
+    def __init__(self, config: ConsumerConfig, batch: Sequence[Delivery], duplicates: Container[Name]) -> None:
+        super().__init__(config)
+        self._batch = batch
+        self._duplicates = duplicates
+        """Messages that were in the inbox a moment ago."""
+        self._marked: Sequence[Delivery] = ()
+
+    def write(
+        self, deliveries: Sequence[Delivery], *, suspect: CrashSuspect | None = None, alone: bool = False
+    ) -> Commands[None]:
+        """Known duplicates are left out, or each would run alone after a crash. One name must stay: a marker is deleted with
+        its last suspect."""
+        if self._covers(deliveries[0]):
+            return
+        yield from self.delete()  # a duplicate's COMMIT leaves it
+        marked = self._marked = list(deliveries)
+        yield from super().write(
+            [d for d in marked if d.name not in self._duplicates] or marked[:1], suspect=suspect, alone=alone
+        )
+
+    def write_ahead(self, part: Sequence[Delivery]) -> Commands[None]:
+        """Commits one marker for all messages that are left. A message with effects gets one of its own, so that other
+        workers wait only for the call that has begun."""
+        if part[0].effects or self._covers(part[0]):
+            return self.write(part)
+        left = [d for d in self._batch if d.outcome is None]
+        return self.write(list(takewhile(lambda d: d.waiting is not None or not d.effects, left)))
+
+    def is_needed_after(self, part: Sequence[Delivery]) -> bool:
+        """Returns whether a message of the marker is left to run once these are done."""
+        within = set(map(id, part))
+        return any(d.outcome is None and id(d) not in within for d in self._marked)
+
+    def _covers(self, delivery: Delivery) -> bool:
+        return self.id is not None and delivery in self._marked
+
+
+def _pause_before_run(seconds: float) -> Commands[None]:
+    """Waits before a run, which must still be allowed to begin afterwards."""
+    yield Pause(seconds)
+    if not (yield Control.FENCE):
+        raise NotBegun
