@@ -6,6 +6,7 @@ from collections import deque
 import pytest
 
 from bothends.core.circuit import (
+    DOUBTS,
     PACE_MAX,
     TRIP_KEYS,
     Circuit,
@@ -14,7 +15,9 @@ from bothends.core.circuit import (
     after_failure,
     after_step,
     after_success,
-    is_message_to_blame,
+    after_suspect_failure,
+    is_suspect,
+    weigh_failure,
     with_probe,
 )
 
@@ -25,6 +28,10 @@ def fail(circuit, *keys, now_s=0.0, was_probe=False, **failed):
     for key in keys:
         circuit = after_failure(circuit, FailedCall(str(key), "stripe", **failed), now_s, was_probe=was_probe, delay_s=1.0)
     return circuit
+
+
+def is_message_to_blame(seen, present, failed, last_mark):
+    return weigh_failure(seen, present, failed._replace(last_mark=last_mark), doubts=0).spends_attempt
 
 
 def tripped(**failed):
@@ -116,6 +123,20 @@ def test_a_message_is_blamed_only_for_a_success_that_began_after_its_failure():
     assert not is_message_to_blame(proven, proven, failed._replace(call="mail"), before.mark), "another call has worked"
 
 
+@pytest.mark.parametrize("state", [CLOSED, RESUMING])
+def test_suspects_do_not_hide_that_the_system_is_down_again(state):
+    probing = with_probe(tripped(), "k", 1.0)
+    circuit = after_success(probing, probing, 1.0)._replace(state=state)
+    failed = FailedCall("m", "stripe", last_mark=probing.serial)
+    calls = 0
+    while is_suspect(circuit, circuit, failed) and calls < 1_000:
+        calls += max(1, circuit.pace)
+        circuit = after_suspect_failure(circuit, 1.0, delay_s=30.0)
+        circuit = after_step(circuit, circuit.next_s + 10) if state is RESUMING else circuit
+    assert 10 < calls < 40
+    assert fail(circuit, *range(TRIP_KEYS)).state is OPEN
+
+
 @pytest.mark.parametrize("seed", range(30))
 def test_under_overlapping_runs_it_trips_calls_little_and_closes(seed):
     """Runs take up to three seconds. Some keys always fail, and some probes die without a word."""
@@ -124,7 +145,7 @@ def test_under_overlapping_runs_it_trips_calls_little_and_closes(seed):
     poisoned = set(draw.sample(range(2_000), draw.choice([0, 3, 40])))
     circuit = Circuit.new(0.0)
     untried, tried, running = deque(), deque(), []
-    marks, blamed, done = {}, set(), set()
+    marks, doubts, blamed, done = {}, {}, set(), set()
     calls_while_down = 0
     closed_at = None
 
@@ -153,13 +174,17 @@ def test_under_overlapping_runs_it_trips_calls_little_and_closes(seed):
                 done.add(key)
                 circuit = after_success(circuit, seen, now_s)
             else:
-                failed = FailedCall(str(key), "stripe")
-                if key in marks and is_message_to_blame(seen, circuit, failed, marks[key]):
+                failed = FailedCall(str(key), "stripe", last_mark=marks.get(key, 0))
+                spends_attempt, doubts[key] = weigh_failure(seen, circuit, failed, doubts.get(key, DOUBTS))
+                if spends_attempt:
                     blamed.add(key)
                 else:
                     tried.append(key)
                 marks[key] = circuit.mark
-                circuit = after_failure(circuit, failed, now_s, was_probe=seen.state is OPEN, delay_s=1.0)
+                if is_suspect(seen, circuit, failed):
+                    circuit = after_suspect_failure(circuit, now_s, delay_s=1.0)
+                else:
+                    circuit = after_failure(circuit, failed, now_s, was_probe=seen.state is OPEN, delay_s=1.0)
         if closed_at is None and now_s >= down_s.stop and circuit.state is CLOSED:
             closed_at = now_s
     assert calls_while_down < 100

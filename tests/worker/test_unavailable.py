@@ -115,10 +115,11 @@ def test_a_poisoned_message_spends_an_attempt_for_each_success_after_its_failure
     assert shop.deliver("b1") == ["duplicate"]
     shop.wait(30)
     assert desk.rows("attempts", "parked") == [(0,)]
-    assert shop.deliver("b2") == ["processed"]
-    shop.wait(30, times=3)
-    assert desk.rows("attempts", "parked") == [(1,)]
-    shop.deliver("b3")
+    for id, attempts in (("b2", 0), ("b3", 1)):
+        assert shop.deliver(id) == ["processed"]
+        shop.wait(30, times=3)
+        assert desk.rows("attempts", "parked") == [(attempts,)]
+    shop.deliver("b4")
     shop.wait(30)
     assert shop.dead() == [("a1", "unavailable", 2)]
 
@@ -167,6 +168,34 @@ def test_poisoned_keys_in_a_row_do_not_stop_the_rest(desk):
     assert desk.effects() == ["x"]
 
 
+def test_poisoned_keys_of_a_quiet_night_let_the_circuit_close_and_then_spend_their_attempts(desk):
+    shop = Shop(desk)
+    shop.is_down = False
+    shop.poisoned = set("abcdefghij")
+    shop.deliver(*"abcdefghij")
+    shop.wait(30, times=12)
+    outcomes = []
+    for number in range(25):
+        outcomes += shop.deliver(f"x{number}")
+        shop.wait(15)
+    assert outcomes == sorted(outcomes), "once it has closed, it stays closed"
+    assert outcomes.count("parked") <= 10, "a probe and the steps"
+    assert sorted(shop.dead()) == [(id, "unavailable", 1) for id in "abcdefghij"]
+
+
+@pytest.mark.parametrize(("ids", "outages"), [("a", 2), ("ab", 4)])
+def test_a_message_that_meets_one_outage_after_another_spends_no_attempt(desk, ids, outages):
+    shop = Shop(desk)
+    shop.deliver(*ids)
+    shop.wait(30)
+    for number in range(outages - 1):
+        shop.is_down = False
+        assert shop.deliver(f"x{number}") == ["processed"]
+        shop.is_down = True
+        shop.wait(30)
+    assert shop.dead() == []
+
+
 def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
     shop = Shop(desk)
     shop.deliver(*"abcdefg")
@@ -196,8 +225,9 @@ def test_within_once_only_an_answer_to_that_call_is_a_success(desk):
     assert (shop.dead(), desk.rows("state", "effects")) == ([], [("not_sent",)])
     shop.is_down = False
     shop.poisoned = {"a1"}
-    shop.deliver("b1")
-    shop.wait(30)
+    for id in ("b1", "b2"):
+        shop.deliver(id)
+        shop.wait(30)
     assert shop.dead() == [("a1", "unavailable", 1)]
 
 

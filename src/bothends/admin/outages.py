@@ -48,6 +48,8 @@ def sentence(outage: OutageStatus) -> str:
     began = f"{outage['name']} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
     if outage["state"] == "resuming":
         return f"{began}, which answers again; more and more of its messages run"
+    if outage["next_try_s"] == 0:
+        return f"{began}, which is unavailable; a try is running, or waits for a worker"
     return f"{began}, which is unavailable; the next try is in {outage['next_try_s']:,.0f} s"
 
 

@@ -5,6 +5,7 @@
 
 While it is not closed, messages are *set aside*: parked without a run. A *probe* is the one key that may run while it is open.
 Only failures leave it tripped: if runs show nothing either way, it resumes slowly all the same.
+A *suspect* is a message that fails again after another run has succeeded. That failure neither trips nor reopens the circuit.
 
 No clock tells whether a run began after a failure. Each failure gets a *mark*, the next value of ``serial``. A run reads
 ``serial`` before it begins, and its success raises ``proven`` to that value. Times are Unix seconds of the database's clock.
@@ -19,9 +20,11 @@ from bothends.core.backoff import Backoff
 
 __all__ = [
     "ANY_CALL",
+    "DOUBTS",
     "PACE_MAX",
     "RETRY_AFTER_MAX_S",
     "TRIP_KEYS",
+    "Blame",
     "Circuit",
     "CircuitState",
     "FailedCall",
@@ -29,7 +32,9 @@ __all__ = [
     "after_silent_probe",
     "after_step",
     "after_success",
-    "is_message_to_blame",
+    "after_suspect_failure",
+    "is_suspect",
+    "weigh_failure",
     "with_probe",
 ]
 
@@ -40,6 +45,14 @@ PACE_MAX = 64
 RETRY_AFTER_MAX_S = 3_600.0
 ANY_CALL = "*"
 """Stands for the name of a ``ctx.once`` if keys have failed in different ones. Such a name may never come again."""
+DOUBTS = 1
+"""Failures as a suspect that cost a message no attempt, since each may be the first sign of another outage."""
+_DOUBTS_IN_COMPANY = 3
+"""The same after the message has failed together with other keys, which makes a flapping system likelier."""
+_SUSPECTS_MAX = 32
+"""Failures since the last success after which nobody is a suspect. This bounds the calls if the system is down again."""
+_SUSPECT_STEPS_MAX = 3
+"""The same while resuming, in steps."""
 _SILENT_PROBES_MAX = 5
 """Probes in a row that may end without a word on the system before the circuit resumes without proof."""
 _PROBE_PAUSES = Backoff(1.0, 20.0)
@@ -71,6 +84,16 @@ class FailedCall(NamedTuple):
     retry_after_s: float = 0.0
     is_costly: bool = False
     """Whether it has left an unknown outcome for a person to resolve. So may each probe, which must then be rare."""
+    last_mark: int = 0
+    """The mark of the message's last failure; zero if this is its first."""
+
+
+class Blame(NamedTuple):
+    """What a failure means for its message."""
+
+    spends_attempt: bool
+    doubts: int
+    """Those that remain for its next failure: see ``DOUBTS``."""
 
 
 class Circuit(NamedTuple):
@@ -126,16 +149,33 @@ class Circuit(NamedTuple):
         return self._replace(state=CircuitState.CLOSED, serial=self.mark, next_s=now_s, keys=(), probes=0, probe="", pace=0)
 
 
-def is_message_to_blame(seen: Circuit | None, present: Circuit, failed: FailedCall, last_mark: int) -> bool:
-    """Returns whether a message has failed again although the system works. ``seen`` was read before its run, ``present``
-    after it. Another run must have begun after its last failure and succeeded before this run, and no key may have failed
-    since."""
+def is_suspect(seen: Circuit | None, present: Circuit, failed: FailedCall) -> bool:
+    """Returns whether a failure may be the message's own: since its last one, another run has begun and succeeded. ``seen``
+    was read before its run, ``present`` after it."""
+    unproven_max = _SUSPECT_STEPS_MAX if present.is_tripped else _SUSPECTS_MAX
     return (
         seen is not None
-        and seen.proven >= last_mark
-        and seen.call == failed.call
-        and not (seen.is_tripped or present.is_tripped or present.keys)
+        and 0 < failed.last_mark <= seen.proven
+        and seen.call in (failed.call, ANY_CALL)
+        and not (failed.is_costly or present.awaits_success)
+        and present.serial - present.proven <= unproven_max
     )
+
+
+def weigh_failure(seen: Circuit | None, present: Circuit, failed: FailedCall, doubts: int) -> Blame:
+    """Returns whether a message is to blame for its failure. It is if it is a suspect, no other key has failed since that
+    success, and earlier failures of this kind have removed its ``doubts``."""
+    if is_suspect(seen, present, failed) and present.call == failed.call and not present.keys:
+        return Blame(doubts <= 0, max(doubts - 1, 0))
+    has_company = present.is_tripped or any(key != failed.key for key in present.keys)
+    return Blame(False, _DOUBTS_IN_COMPANY if has_company else doubts)
+
+
+def after_suspect_failure(circuit: Circuit, now_s: float, *, delay_s: float) -> Circuit:
+    """Returns the state after the failed run of a suspect, which says nothing about the system."""
+    if circuit.is_tripped:
+        return circuit
+    return circuit._replace(serial=circuit.mark, next_s=max(circuit.next_s, now_s + delay_s))
 
 
 def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, was_probe: bool, delay_s: float) -> Circuit:

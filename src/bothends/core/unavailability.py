@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from bothends.core.backoff import Backoff
-from bothends.core.circuit import RETRY_AFTER_MAX_S
+from bothends.core.circuit import DOUBTS, RETRY_AFTER_MAX_S
 from bothends.core.consuming import Failure, HandlerTimeout, SwallowedError, bounded_delay_s, fingerprint, members_of
 from bothends.core.error_texts import attribute_of, plain, text_of
 from bothends.core.retry import Retry
@@ -68,9 +68,10 @@ class Wait(msgspec.Struct, frozen=True):
     """The mark of the last one: see ``core.circuit``."""
     redrives: int = 0
     """Those of the message. A redrive begins a new wait."""
+    doubts: int = DOUBTS
 
-    def marked(self, mark: int) -> Wait:
-        return Wait(self.runs, self.waited_s, mark, self.redrives)
+    def marked(self, mark: int, doubts: int) -> Wait:
+        return Wait(self.runs, self.waited_s, mark, self.redrives, doubts)
 
     def delay_s(self, jitter: float) -> float:
         """Returns the seconds until the next run, if this one is excused."""
@@ -143,7 +144,7 @@ def wait_in(history: str, *, at: str, redrives: int, untried_max_s: float) -> Wa
     except ValueError:  # a worker has not known the time
         passed_s = 0.0
     waited_s = last.outage.waited_s + min(max(passed_s, 0.0), untried_max_s)
-    return Wait(last.outage.runs + 1, round(waited_s, 3), last.outage.mark, redrives)
+    return Wait(last.outage.runs + 1, round(waited_s, 3), last.outage.mark, redrives, last.outage.doubts)
 
 
 def as_outage(judged: Failure, error: BaseException, wait: Wait, *, is_excused: bool, delay_s: float) -> Failure:

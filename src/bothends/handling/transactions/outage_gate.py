@@ -132,34 +132,37 @@ class OutageGate(Gate):
         retry = config.retry_of(delivery.handler)
         if config.consumer.at_most_once or (found := find_unavailability(retry, error, delivery.hide)) is None:
             return None
+        redrives = 0 if delivery.stored is None else delivery.stored.redrives
+        wait = wait_in(delivery.history, at=config.now(), redrives=redrives, untried_max_s=self._untried_max_s)
         failed = FailedCall(
             key=outage_rows.digest_of(delivery.ordering_key),
             system=found.system,
             call="" if delivery.calls is None else delivery.calls.failed,
             retry_after_s=found.retry_after_s,
             is_costly=bool(delivery.unknown),
+            last_mark=wait.mark,
         )
         delivery.calls = None
-        redrives = 0 if delivery.stored is None else delivery.stored.redrives
-        wait = wait_in(delivery.history, at=config.now(), redrives=redrives, untried_max_s=self._untried_max_s)
         jitter = config.random()
         excused_delay_s = max(wait.delay_s(jitter), found.retry_after_s)
         charged_delay_s = max(retry.delay_s(delivery.attempts + 1, jitter), found.retry_after_s)
         seen = delivery.circuit
 
         def is_excused(present: Circuit) -> bool:
-            is_to_blame = wait.runs > 1 and rules.is_message_to_blame(seen, present, failed, wait.mark)
-            return wait.waited_s < self._patience_s and not is_to_blame
+            blame = rules.weigh_failure(seen, present, failed, wait.doubts)
+            return wait.waited_s < self._patience_s and not blame.spends_attempt
 
         def fail(present: Circuit, now_s: float) -> Circuit:
             was_probe = seen is not None and seen.state is CircuitState.OPEN
             delay_s = excused_delay_s if is_excused(present) else charged_delay_s
+            if rules.is_suspect(seen, present, failed):
+                return rules.after_suspect_failure(present, now_s, delay_s=delay_s)
             return rules.after_failure(present, failed, now_s, was_probe=was_probe, delay_s=delay_s)
 
         before = (yield from _as_bookkeeping(self._change_circuit(config, message_name(delivery.message), fail))).before
         return OutageFailure(
             replace(retry, permanent=()),
-            wait.marked(before.mark),
+            wait.marked(before.mark, rules.weigh_failure(seen, before, failed, wait.doubts).doubts),
             is_excused(before),
             excused_delay_s if is_excused(before) else charged_delay_s,
         )
