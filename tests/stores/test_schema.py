@@ -7,6 +7,7 @@ import threading
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -141,6 +142,28 @@ def test_a_migration_that_waits_for_a_backup_lets_workers_pass(
                 apply(store, 6)
     assert status(store).version == (6 if backup_ends else 5)
     assert any(text.startswith("migration_waits") for text in caplog.messages)
+
+
+def test_an_upgrade_that_waits_for_a_handler_locks_nothing_that_its_commit_needs(
+    pg_database: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Migration 9 alters ``runs``, and 11 the inbox. A worker's transaction uses them in the other order."""
+    store = open_store(pg_database)
+    apply(store, 8)
+    monkeypatch.setattr(schema, "LOCK_S", 0.05)
+    steps = schema.migrate(store)
+    with psycopg.connect(pg_database) as worker, closing(store.connect()) as migrating:
+        worker.execute("delete from bothends.inbox")
+        migrating.begin()
+        result = None
+        with pytest.raises(psycopg.errors.LockNotAvailable):  # noqa: PT012 - any of the statements may be the one that waits
+            while True:
+                locked = worker.execute(
+                    "select relation::regclass::text from pg_locks where mode = 'AccessExclusiveLock' "
+                    "and locktype = 'relation' and database = (select oid from pg_database where datname = current_database())"
+                ).fetchall()
+                assert locked == []
+                result = migrating.execute(steps.send(result))
 
 
 def test_a_newer_database_is_left_alone(store: Store) -> None:

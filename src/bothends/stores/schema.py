@@ -54,6 +54,8 @@ NOT_ROLLING = "workers and relays of the earlier release cannot run on the new t
 _FROZEN_S = 30.0
 """Seconds without a statement after which the server ends a migration, which frees its tables."""
 _FIRST_LINE = "first_line"
+_ALTERS_INBOX = "alter table {s}.inbox "
+"""Only the migrations of PostgreSQL name a schema."""
 _ALTERED = re.compile(r"alter table (?:\{s\}\.)?(\w+)")
 _IN_USE = ("0A000", "2BP01")
 """PostgreSQL's errors for a column or table that a view, a rule or a policy uses."""
@@ -193,11 +195,15 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     """
     yield from store.admin.prepare()
     yield from store.admin.give_way(LOCK_S, _FROZEN_S)
-    way = plan(store, (yield from shape_of(store.admin, len(migrations(store.dialect.name)))), target)
+    found = yield from shape_of(store.admin, len(migrations(store.dialect.name)))
+    way = plan(store, found, target)
     if not way.rolling:
         yield from _no_relay_runs(store)
     if way.steps and target == 0:
         yield from left_positions.leave(store.admin)
+    elif way.rolling and found.version and any(_ALTERS_INBOX in text for _, text in way.steps[1:]):
+        # Handlers use the inbox first and other tables at their commit. In the opposite order each busy worker would deadlock.
+        yield Sql(f"lock table {store.admin.table('inbox')}", rows=False)
     for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
@@ -242,7 +248,7 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             sleep(LOCK_S)
         raise StoreUnavailable(
             "the migration could not lock the tables of bothends, and nothing was changed; look in pg_stat_activity for a long "
-            "transaction, such as a backup, and try again when it has ended"
+            "transaction, such as a backup or a handler, and try again when it has ended"
         )
     finally:
         own.rollback()
