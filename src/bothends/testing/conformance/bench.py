@@ -72,6 +72,9 @@ _EMPTIED = (
     "dead_holds",
     "redrive_jobs",
     "redrive_letters",
+    "timers",
+    "limit_counters",
+    "outages",
 )
 
 

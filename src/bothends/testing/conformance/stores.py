@@ -21,9 +21,11 @@ from bothends.stores.schema import apply, status
 from bothends.testing.conformance.bench import Work, concerns
 from bothends.testing.conformance.causes import CauseConformance
 from bothends.testing.conformance.effects import EffectConformance
+from bothends.testing.conformance.erasures import ErasureConformance
 from bothends.testing.conformance.held import HeldConformance
 from bothends.testing.conformance.hosts import HostConformance
 from bothends.testing.conformance.inboxes import InboxConformance
+from bothends.testing.conformance.limits import LimitConformance
 from bothends.testing.conformance.markers import MarkerConformance
 from bothends.testing.conformance.operators import OperatorConformance, PurgeConformance
 from bothends.testing.conformance.outboxes import OutboxConformance
@@ -31,6 +33,7 @@ from bothends.testing.conformance.queues import QueueConformance
 from bothends.testing.conformance.relays import LeaseConformance, RowConformance
 from bothends.testing.conformance.sequences import SequenceConformance
 from bothends.testing.conformance.sql_texts import SqlTextConformance
+from bothends.testing.conformance.timers import TimerConformance
 
 __all__ = ["StoreConformance"]
 
@@ -50,6 +53,9 @@ class StoreConformance(
     CauseConformance,
     HostConformance,
     SqlTextConformance,
+    TimerConformance,
+    LimitConformance,
+    ErasureConformance,
 ):
     """The tests that every store must pass. The docstring of a test says what its failure means for users."""
 

@@ -1,0 +1,118 @@
+"""Tests of lines, and of the counters of limits. Part of ``StoreConformance``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from bothends.stores.common.limits import read_slots
+from bothends.stores.common.lines import ASLEEP_S
+from bothends.stores.rows import OrderingKey
+from bothends.system.processes import this_process
+from bothends.testing.conformance.bench import KEY, LEASE_S, OTHER, Bench, Work, concerns, message, waiting
+
+__all__ = ["LimitConformance"]
+
+_THIRD = OrderingKey("orders", True, b"16")
+"""Comes last, and sorts first."""
+
+
+def _line_up(bench: Bench, work: Work, consumer: int, lines: dict[OrderingKey, str]) -> None:
+    """Parks one message for each key in this order, and puts the keys into their lines."""
+    messages = [message(key.key.decode(), queue=key, reason="waiting") for key in lines]
+    with bench.admitting(work, consumer, *(one.id for one in messages)):
+        work.do(work.store.inbox.park(consumer, messages, []))
+        work.do(work.store.inbox.join_lines(consumer, lines))
+
+
+class LimitConformance(Bench):
+    """Tests of the steps with which messages wait for a ``Limit``, or for the end of an outage."""
+
+    def test_only_the_first_keys_of_a_line_are_woken(self, work: Work, consumer: int) -> None:
+        """Fails: waiting keys overtake each other, all run at once, or wait behind another tenant's."""
+        inbox = work.store.inbox
+        _line_up(self, work, consumer, {KEY: "big", OTHER: "small", _THIRD: "big"})
+        assert self.lease(work, consumer) == []
+        assert work.do(inbox.list_lines(consumer, after="", most=10)) == ["big", "small"]
+        assert work.do(inbox.list_lines(consumer, after="big", most=10)) == ["small"]
+        assert set(work.do(inbox.wake_lines(consumer, {"big": 1, "small": 1}))) == {KEY, OTHER}
+        assert work.do(inbox.wake_lines(consumer, {"big": 1})) == []
+        turns = work.do(inbox.first_turns(consumer, ["big", "small", "empty"]))
+        assert (set(turns), turns["small"].asleep) == ({"big", "small"}, None)
+        assert turns["big"].first < turns["small"].first < (turns["big"].asleep or 0)
+        assert {lease.key for lease in self.lease(work, consumer)} == {KEY, OTHER}
+
+    def test_a_key_returns_to_its_turn_or_to_the_end(self, work: Work, consumer: int) -> None:
+        """Fails: a key that finds no slot loses its place, or the same key probes an outage again and again."""
+        inbox = work.store.inbox
+        _line_up(self, work, consumer, {KEY: "line", OTHER: "line"})
+        for last in (False, True):
+            assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [KEY]
+            (lease,) = self.lease(work, consumer)
+            with work.transaction():
+                assert work.do(inbox.hold(consumer, lease))
+                work.do(inbox.return_to_line(consumer, lease, "line", last=last))
+        assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [OTHER]
+        (lease,) = self.lease(work, consumer)
+        work.do(inbox.leave_line(consumer, lease))
+        assert work.do(inbox.count_in_lines(consumer, ["line"], 10)) == 1
+        assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [KEY]
+
+    def test_waiting_messages_are_counted_apart(self, work: Work, consumer: int) -> None:
+        """Fails: one tenant's line pauses the consumer at ``parked_max``, or grows without a limit."""
+        inbox = work.store.inbox
+        _line_up(self, work, consumer, {KEY: "line", OTHER: "line"})
+        failed = message("failed", queue=_THIRD)
+        self.park(work, consumer, failed)
+        size = work.do(inbox.measure(consumer, 10)).bytes - len(failed.id) + len(KEY.key)
+        assert work.do(inbox.measure(consumer, 10)).messages == 1
+        assert work.do(inbox.measure_waiting(consumer, 10)) == (2, 2 * size)
+        assert work.do(inbox.measure_waiting(consumer, 1)) == (1, size)
+        assert work.do(inbox.count_in_lines(consumer, ["line"], 1)) == 1
+
+    def test_an_old_line_sleeps_on(self, work: Work, consumer: int) -> None:
+        """Fails: after a day all keys of a long line are due at once, and retries wait behind them."""
+        _line_up(self, work, consumer, {KEY: "line"})
+        self.forward(work, 0.75 * ASLEEP_S)
+        assert not work.do(work.store.inbox.prolong_sleep(consumer))
+        self.forward(work, 0.75 * ASLEEP_S)
+        assert self.lease(work, consumer) == []
+        self.forward(work, 0.5 * ASLEEP_S)
+        assert [lease.key for lease in self.lease(work, consumer)] == [KEY]
+
+    def test_a_counter_stays_until_it_expires(self, work: Work) -> None:
+        """Fails: a rate is exceeded because its last slot is forgotten, or each value of ``by=`` leaves a row for ever."""
+        inbox = work.store.inbox
+        with work.transaction():
+            latest, now_s = work.do(inbox.lock_counters(["used", "old"]))
+            assert latest == {"used": 0, "old": 0}
+            work.do(inbox.store_slots({"used": (now_s + 0.25, now_s + 3_600), "old": (now_s - 2, now_s - 1)}))
+        work.do(inbox.sweep_counters())
+        assert work.do(read_slots(work.store.admin, ["used", "old"])).latest == {"used": now_s + 0.25, "old": 0}
+        assert work.transact(inbox.lock_counters(["used"])).latest == {"used": now_s + 0.25}
+
+    @concerns(many_writers=True)
+    def test_one_worker_at_a_time_has_a_counter(self, work: Work, workers: Callable[[], Work]) -> None:
+        """Fails: two workers take the same slot, and together exceed the limit."""
+        inbox = work.store.inbox
+        other = workers()
+        work.connection.begin()
+        work.do(inbox.lock_counters(["api"]))
+        with waiting(other, lambda: other.transact(inbox.lock_counters(["api"]))) as second:
+            work.do(inbox.store_slots({"api": (7.0, 8.0)}))
+            work.connection.commit()
+        assert second.result().latest == {"api": 7.0}
+
+    def test_a_slot_of_running_ends_with_its_start_marker(self, work: Work, consumer: int) -> None:
+        """Fails: more handlers run at once than ``running=`` allows, or slots are never given back."""
+        inbox = work.store.inbox
+        me = this_process()
+        work.do(work.store.sessions.open(work.connection.driver, LEASE_S))
+        markers = [work.do(inbox.mark_start(consumer, me, f'[["shop","{id}"]]')) for id in ("m1", "m2")]
+        with work.transaction():
+            work.do(inbox.note_running(markers[0], ["api", "tenant"]))
+            work.do(inbox.note_running(markers[1], ["api"]))
+        assert work.do(inbox.count_running()) == {"api": 2, "tenant": 1}
+        work.do(inbox.unmark_start(markers[:1]))
+        assert work.do(inbox.count_running()) == {"api": 1}
+        work.do(inbox.void(me, markers[1:]))
+        assert not work.do(inbox.count_running())
