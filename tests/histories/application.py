@@ -88,8 +88,9 @@ class Release:
         return self.with_consumer(replace(consumer, handlers=tuple(one for one in consumer.handlers if one != handler)))
 
 
-def declare(release, urls, failures):
-    """Makes ``release`` the code of commands and new processes. ``failures`` has, by label, what an event's handler raises."""
+def declare(release, urls, failures, runs):
+    """Makes ``release`` the code of commands and new processes. ``failures`` has, by label, what an event's handler raises.
+    ``runs`` counts the calls of handlers, by the consumer's first name and the key."""
     module = sys.modules[MODULE] = ModuleType(MODULE)
     vars(module).update(CLASS_OF)
     keep = timedelta(seconds=OUTBOX_KEEP_S) if release.keeps else None
@@ -108,15 +109,16 @@ def declare(release, urls, failures):
             limit=Limit("each-key", rate="2/s", running=1, by="key") if one.is_limited else None,
         )
         for handler in one.handlers:
-            function = _function(handler, one, failures)
+            function = _function(handler, one, failures, runs)
             function.__qualname__ = handler + (release.suffix if handler == "refund" else "")
             consumer.handle(CLASS_OF[TYPE_OF[handler]])(function)
             consumer.on_dead(CLASS_OF[TYPE_OF[handler]])(_rejection(one.first_name))
     return module
 
 
-def _function(handler, consumer, failures):
+def _function(handler, consumer, failures, runs):
     def handle(happened, ctx):
+        runs[consumer.first_name, happened.key] += 1
         if happened.label in failures:
             raise failures[happened.label]("its cause is not mended yet")
         insert = f"insert into effects select '{happened.label}', '{handler}', '{consumer.first_name}', {int(consumer.inbox)}"

@@ -8,6 +8,12 @@ KINDS = {
     "falsely_lost": "an event is named as lost although it has its effect",
     "false_lag": "`status` shows a lag of more records than were ever published",
     "no_cure": "a printed command succeeds again and again, and its finding stays",
+    "early": "a delayed event or a timer is published before its time",
+    "over_limit": "a handler has run more often than its limit allows",
+    "starved": "a key that has had no run waits for a limit of which it has its own share",
+    "stranded": "messages still wait for a system that has come back, or have become dead letters",
+    "not_erased": "a table has a key that `erase` has called erased",
+    "not_rejected": "a handler has made a dead letter, and its `on_dead` has no effect",
     "crash": "a command, a relay or a worker has met an error that it did not expect, or hangs",
 }
 

@@ -85,6 +85,7 @@ class History:
                     world.clock.forward(max(0, round(wait_s)))
                     look = repairs.repair(world)
                 look.check_nothing_is_hidden()
+                oracle.check_nothing_is_early(world)
                 world.note(f"effects: {' '.join(sorted(label for label, _ in world.effects()))}")
                 world.counts["effects"] = world.effects().total()
                 world.counts.update(f"excuse {excuse.name}" for excuse in excuses.used(world.ledger))

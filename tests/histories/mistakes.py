@@ -5,7 +5,13 @@ import logging
 import time
 from datetime import UTC, datetime
 
-from tests.histories import commands
+from bothends import Limit
+from bothends.core.timers import Moment
+from bothends.service import Consumer
+from bothends.stores.common.limits import LimitSteps
+from bothends.stores.common.lines import LineSteps
+from bothends.stores.common.timers import TimerSteps
+from tests.histories import application, commands
 from tests.histories.forking import in_fork
 from tests.histories.history import begun
 
@@ -21,6 +27,22 @@ def _falsify(command, change):
         return answer
 
     commands.run = run
+
+
+def _answering(answer):
+    """Returns a step function that sends no statement."""
+
+    def steps(*_):
+        yield from ()
+        return answer
+
+    return steps
+
+
+def _pretend(world, words, document):
+    """Lets the commands that begin with these words do nothing."""
+    plain = world.change
+    world.change = lambda *arguments: document if arguments[: len(words)] == words else plain(*arguments)
 
 
 def none(world):
@@ -64,6 +86,52 @@ def a_worker_breaks(world):
     logging.getLogger("bothends.worker").critical("broke")
 
 
+def a_limit_forgets_its_slots(world):
+    LimitSteps.store_slots = _answering(None)
+
+
+def all_keys_share_one_limit(world):
+    application.Limit = lambda name, *, by, **numbers: Limit(name, **numbers)
+
+
+def a_line_stands_still(world):
+    LineSteps.wake_lines = _answering([])
+
+
+def an_outage_never_ends(world):
+    a_line_stands_still(world)
+
+
+def a_moved_timer_fires_at_once(world):
+    plain = TimerSteps.set
+    TimerSteps.set = lambda self, name, row, times: plain(self, name, row, times._replace(latest=Moment(0)))
+
+
+def a_cancelled_timer_fires(world):
+    TimerSteps.cancel = _answering(True)
+
+
+def a_cancelled_event_is_published(world):
+    _pretend(world, ("scheduled", "cancel"), {"outcome": "cancelled"})
+
+
+def a_hastened_event_waits(world):
+    _pretend(world, ("scheduled", "run"), {"outcome": "due_now"})
+
+
+def an_erasure_leaves_a_row(world):
+    world.traffic(failure=application.FOR_GOOD)
+    world.settle()
+    _pretend(world, ("erase",), {"erased": True, "given_up": []})
+
+
+def on_dead_is_not_called(world):
+    Consumer.on_dead = lambda self, event: lambda function: function
+    world.stop()
+    world.declare(world.release)
+    world.start()
+
+
 MISTAKES = {
     none: None,
     the_inbox_forgets: "doubled",
@@ -74,12 +142,35 @@ MISTAKES = {
     the_lag_counts_a_leap: "false_lag",
     a_resend_sends_nothing: "no_cure",
     a_worker_breaks: "crash",
+    a_limit_forgets_its_slots: "over_limit",
+    all_keys_share_one_limit: "starved",
+    a_line_stands_still: "hidden",
+    an_outage_never_ends: "stranded",
+    a_moved_timer_fires_at_once: "early",
+    a_cancelled_timer_fires: "crash",
+    a_cancelled_event_is_published: "doubled",
+    a_hastened_event_waits: "green",
+    an_erasure_leaves_a_row: "not_erased",
+    on_dead_is_not_called: "not_rejected",
 }
+_SHOWN_BY = {
+    a_limit_forgets_its_slots: "lift_limit",
+    all_keys_share_one_limit: "lift_limit",
+    a_line_stands_still: "lift_limit",
+    an_outage_never_ends: "provider_returns",
+    a_moved_timer_fires_at_once: "timers",
+    a_cancelled_timer_fires: "timers",
+    a_cancelled_event_is_published: "steer_delayed_events",
+    a_hastened_event_waits: "steer_delayed_events",
+    an_erasure_leaves_a_row: "erase",
+    on_dead_is_not_called: "failing_events",
+}
+"""The step that follows a mistake, if it is not a reset."""
 
 
 def _kind_of_fault(history, mistake):
     mistake(history.world)
-    history.take("reset_to_earliest")
+    history.take(_SHOWN_BY.get(mistake, "reset_to_earliest"))
     return history.end().kind
 
 

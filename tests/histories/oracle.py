@@ -1,15 +1,22 @@
 """Judges a world by the rows that its handlers have written, and by what the product's commands claim about them."""
 
 import time
+from contextlib import closing
 from datetime import datetime
 
 from bothends.codecs.manifests import HEARTBEAT_S
+from bothends.stores import open_store
 from tests.histories.application import TYPE_OF
+from tests.histories.clock import MINUTE_S
 from tests.histories.excuses import STILL_CLAIMED
 from tests.histories.faults import Fault
 from tests.histories.ledger import effects_of
 
 _SHOWN = 4
+_WITH_KEYS = {
+    "shop": {"outbox": "key", "delayed": "key", "held": "key", "timers": "key"},
+    "stock": {"parked": "record_key", "dead_letters": "record_key", "blocked_keys": "key"},
+}
 
 
 def check_no_repeats(world):
@@ -17,6 +24,35 @@ def check_no_repeats(world):
     _refuse("doubled", doubled)
     rejected = world.sql("stock", "select label, consumer from rejections group by label, consumer, name having count(*) > 1")
     _refuse("doubled", [(label, f"{consumer}.on_dead") for label, consumer in rejected])
+
+
+def check_nothing_is_early(world):
+    early = [event.label for event in world.ledger.published() if event.published_s < event.due_s - MINUTE_S]
+    _refuse("early", [(label, "publish") for label in early])
+
+
+def check_shares(world, consumer, keys):
+    """``keys`` are new, and each has a limit of one run a day. An outage puts keys into a line of its own."""
+    _refuse("over_limit", [(key, consumer) for key in keys if world.runs[consumer, key] > 1])
+    waiting = [] if world.has_had_outage else world.waiting_keys()
+    _refuse("starved", [(key, consumer) for key in keys if key in waiting and not world.runs[consumer, key]])
+
+
+def check_outage_is_over(world, ids):
+    """These events have met an outage of an hour, and nobody has run a command since."""
+    dead = [letter["message_id"] for letter in world.dead_letters() if letter["reason"] != "maybe_handled"]
+    left = {*dead, *(message["id"] for message in world.parked())}
+    _refuse("stranded", [(world.ledger.events[id].label, "handle") for id in ids if id in left])
+
+
+def check_erased(world, key):
+    for service, columns in _WITH_KEYS.items():
+        store = open_store(world.ground.urls[service])
+        with closing(store.connect()) as connection:
+            for table, column in columns.items():
+                rows = store.admin.sql(f"select 1 from {{s}}.{table} where {column} = :key", key=key.encode())
+                if connection.execute(rows).rows:
+                    raise Fault("not_erased", f"{table} of {service}")
 
 
 class Look:
@@ -83,6 +119,7 @@ class Look:
         if self.health["ok"]:
             _refuse("green", self.owed())
         for consumer in self._world.release.consumers:
+            self._check_rejections(consumer)
             listed = self._listed(self.missing["events"], consumer, "id")
             lost = effects_of(
                 [event for event in listed if not (event.is_lost and event.has_waited_in_a_backup)], consumer.handlers
@@ -96,6 +133,12 @@ class Look:
     def check_nothing_is_hidden(self):
         """Holds once the operator has done all that the product asks for."""
         _refuse("hidden", self.hidden())
+
+    def _check_rejections(self, consumer):
+        failed = self._listed([letter for letter in self.dead if letter["reason"] == "permanent"], consumer, "message_id")
+        rows = self._world.sql("stock", f"select label from rejections where consumer = '{consumer.first_name}'")
+        rejected = {label for (label,) in rows}
+        _refuse("not_rejected", [(one.label, f"{consumer.first_name}.on_dead") for one in failed if one.label not in rejected])
 
     def _absent(self, consumer, entry):
         """Returns the missing effects of the stretch that ``entry`` calls verified. A relay takes a while to note an event."""

@@ -11,7 +11,6 @@ from tests.histories.ledger import effects_of
 
 _ROUNDS_MAX = 6
 _TRIES_MAX = 3
-_RESUMING_SETTLES = 5
 _PRINTED = re.compile(r"`bothends ((?:outbox resend|consumers (?:resume|reset|forget)|topics (?:create|recover))[^`]*)`")
 _NAMED_IN_AN_ERROR = re.compile(r"Go on with: bothends (consumers reset CONSUMER --topic \S+ --partition \d+ --to \d+)")
 
@@ -24,9 +23,8 @@ def repair(world):
         mend_causes(world)
     tries = Counter()
     for _ in range(_ROUNDS_MAX):
-        if world.has_had_outage:
-            _let_resume(world)
-        look = oracle.Look(world, world.let_compare())
+        missing = world.let_compare()
+        look = oracle.Look(world, world.let_compare() if world.let_lines_move() else missing)
         if not _printed(world, look, tries) and look.has_silent_source() and look.hidden():
             world.settle(SILENT_S)
             look = oracle.Look(world, world.missing())
@@ -37,14 +35,6 @@ def repair(world):
         if not _follow(world, printed, tries) and not has_redriven:
             break
     return look
-
-
-def _let_resume(world):
-    """After an outage, keys go on step by step, which takes longer than one ``settle``."""
-    for _ in range(_RESUMING_SETTLES):
-        world.settle()
-        if all(key["state"] != "waiting" for key in world.read("keys", "list")):
-            return
 
 
 def _printed(world, look, tries):

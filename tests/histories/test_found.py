@@ -21,6 +21,7 @@ FOUND = [
     "log move_handler_to_new_consumer pause lose_events_and_manifests dismiss retention_strikes",
     "queues pause add_handler ten_days",
     "queues resend_the_latest",
+    "queues pause add_topic stop_relay dismiss lift_limit",
 ]
 
 

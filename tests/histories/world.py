@@ -17,6 +17,7 @@ from tests.histories.processes import Process
 
 _READING = {"status", "health", "list", "show", "check"}
 _ROUNDING_S = 0.001
+_IDLE_SETTLES, _WAITING_SETTLES_MAX = 3, 100
 _START_S = 3
 """How long a process takes to start."""
 
@@ -29,7 +30,8 @@ class World:
         self.ledger = Ledger()
         self.release = Release()
         self.failures = {}
-        self.has_had_outage = False
+        self.runs = Counter()
+        self.has_had_outage = self.has_had_limit = False
         self.relay = self.workers = self.backup = None
         self.paused = set()
         """First names of consumers."""
@@ -84,6 +86,12 @@ class World:
             ]
         ]
 
+    def waiting_keys(self):
+        """Returns the keys that stand in a line, for a limit or for the end of an outage."""
+        if not (self.has_had_outage or self.has_had_limit):
+            return []
+        return [key["key"] for key in self.read("keys", "list") if key["state"] == "waiting"]
+
     def refused(self, reason):
         self.note(f"refused: {reason}")
         self.counts["refusals"] += 1
@@ -123,6 +131,18 @@ class World:
         if self._crashes:
             raise Fault("crash", self._crashes[0])
 
+    def let_lines_move(self):
+        """Lets the product work for as long as keys wait and handlers run. Returns whether any key has waited. "Waiting alone
+        is healthy", and with late timers a line takes one tick for each message. One that stands still gets no more time."""
+        idle = 0
+        for settles in range(_WAITING_SETTLES_MAX):
+            if idle == _IDLE_SETTLES or not self.waiting_keys():
+                return settles > 0
+            before = self.runs.total()
+            self.settle()
+            idle = idle + 1 if self.runs.total() == before else 0
+        return True
+
     def let_compare(self):
         """Lets the product work until it has compared all events, or has had the time to. Returns what is missing then."""
         self.settle()
@@ -153,8 +173,9 @@ class World:
                 self.ledger.inbox_on_s[consumer.first_name] = time.time()
             for handler in set(consumer.handlers).difference(before.handlers if before else ()):
                 (self.ledger.moved_s if self.release.consumer_of(handler) else self.ledger.added_s)[handler] = time.time()
+        self.has_had_limit |= any(consumer.is_limited for consumer in release.consumers)
         self.release, self.ledger.keeps = release, release.keeps
-        self._code = application.declare(release, self.ground.urls, self.failures)
+        self._code = application.declare(release, self.ground.urls, self.failures, self.runs)
 
     def start(self, *, relay=True, workers=True, adopt=False):
         """Starts what does not run. Returns False if a relay or worker refuses to."""

@@ -91,7 +91,9 @@ def erase(world):
     """One of the two keys, with all that is unhandled. Relays are stopped for it, as the guide says."""
     with world.stopped(workers=False):
         answer = world.change("erase", "--key", KEYS[0], "--unhandled")
-    if answer and answer["erased"]:
+        if is_erased := answer and answer["erased"]:
+            oracle.check_erased(world, KEYS[0])
+    if is_erased:
         events = world.ledger.events
         of_key = [one for one in events.values() if one.key == KEYS[0]]
         excuses.erased(world, of_key, [events[one["id"]] for one in answer["given_up"] if one["id"] in events])

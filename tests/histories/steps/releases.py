@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from bothends.verification.keeper import OFF_S
-from tests.histories import excuses, repairs
+from tests.histories import excuses, oracle, repairs
 from tests.histories.application import Consumer
 from tests.histories.steps.step import require, step
 
@@ -52,14 +52,19 @@ def switch_limit(world):
 
 @step
 def lift_limit(world):
-    """Events wait for a limit that is far too low, until an operator resets it."""
+    """Events wait for a limit that is far too low, until an operator resets it. Two new keys get one run each."""
     consumer = world.release.consumer("orders")
     deploy(world, world.release.with_consumer(replace(consumer, is_limited=True)))
     require(world.release.consumer("orders").is_limited)
     world.change("limits", "set", "each-key", "--rate", "1/d")
-    for _ in range(2):
-        world.traffic()
+    world.settle()  # until the workers know
+    world.traffic()
+    keys = [f"tenant-{len(world.ledger.events)}-{number}" for number in range(2)]
+    for key in keys:
+        world.traffic(keys=[key])
     world.settle()
+    world.let_lines_move()
+    oracle.check_shares(world, "orders", keys)
     world.change("limits", "reset", "each-key")
 
 

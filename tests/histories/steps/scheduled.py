@@ -10,7 +10,8 @@ from tests.histories.steps.step import step
 
 @step
 def steer_delayed_events(world):
-    """Cancels one and runs the others now, before a relay has read them, and again afterwards. Their time then passes."""
+    """Cancels one and runs the others now, before a relay has read them, and again afterwards. Their first time comes only
+    with a later step or at the end, so those that were hastened are owed before it."""
     for is_read in (False, True):
         known = set(world.ledger.events)
         world.traffic(delay_s=HOUR_S)
@@ -22,8 +23,6 @@ def steer_delayed_events(world):
         for id in hastened:
             if _outcome(world, "run", id) == "due_now":
                 world.ledger.events[id].due_s = time.time()
-    world.settle()
-    world.clock.forward(HOUR_S)
 
 
 def _forbid(world, event):

@@ -8,9 +8,9 @@ from datetime import timedelta
 from bothends.core.circuit import TRIP_KEYS
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from tests.histories import repairs
+from tests.histories import oracle, repairs
 from tests.histories.application import CLASS_OF, FOR_GOOD, FOR_NOW, INBOX_KEEP_S, MODULE, unavailable
-from tests.histories.clock import HOUR_S
+from tests.histories.clock import HOUR_S, MINUTE_S
 from tests.histories.ledger import Event
 from tests.histories.steps.step import require, step
 
@@ -61,6 +61,22 @@ def provider_down(world):
     world.has_had_outage = True
     for number in range(TRIP_KEYS):
         world.traffic(failure=unavailable, keys=[f"key-{number}"])
+
+
+@step
+def provider_returns(world):
+    """An outage that ends without an operator."""
+    require(world.relay and world.workers and not world.paused and not world.failures)
+    known = set(world.ledger.events)
+    provider_down(world)
+    for _ in range(2):
+        world.settle()
+    world.failures.clear()
+    world.clock.forward(HOUR_S + MINUTE_S)
+    for _ in range(2):
+        world.settle()
+        world.let_lines_move()
+    oracle.check_outage_is_over(world, [id for id in world.ledger.events if id not in known])
 
 
 @step
