@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
@@ -31,6 +32,7 @@ EVENTS = {"rate": 1_000, "running": 1_000, "fairness": 200_000, "cost": 30_000}
 EVENTS_QUICK = {"rate": 20, "running": 60, "fairness": 1_000, "cost": 1_000}
 WORKERS, PARTITIONS, OTHERS = 3, 6, 16
 PER_S, RUNNING, LEASE_S = 10, 3, 4
+REPEATED = 1_800
 WAIT_S = 600
 UNREACHED = "10000000/s"
 COSTS: dict[str, dict[str, Any]] = {
@@ -50,6 +52,7 @@ class Deployment:
         self._broker = broker
         self._variables = variables
         self._published = 0
+        self._numbers: dict[str, list[int]] = defaultdict(list)
         self.workers: list[subprocess.Popen[bytes]] = []
 
     def start_workers(self, count: int) -> None:
@@ -78,6 +81,7 @@ class Deployment:
 
     def _encode(self, tenant: str, contact: str) -> Outgoing:
         self._published += 1
+        self._numbers[contact].append(self._published)
         body = json.dumps({"tenant": tenant, "contact": contact, "number": self._published}).encode()
         envelope = {"specversion": "1.0", "id": str(self._published), "source": "crm", "type": "contact.changed"}
         headers = [(f"ce_{name}", value.encode()) for name, value in envelope.items()]
@@ -98,13 +102,12 @@ class Deployment:
         self.audit(complete=True)
 
     def audit(self, *, complete: bool) -> None:
-        """Reads only the application's table, and the dead letters."""
+        """Reads only the application's table, and the dead letters. Each key's effects must be its first events, in order."""
+        ran = self._connection.execute("select contact, array_agg(number order by seq) from effects group by 1").fetchall()
         faults = {
             "dead": self.count("bothends.dead_letters"),
             "double": self.count("(select 1 from effects group by number having count(*) > 1) twice"),
-            "out of order": self.count(
-                "(select number < lag(number) over (partition by contact order by seq) as wrong from effects) e where wrong"
-            ),
+            "out of order": sum(numbers != self._numbers[contact][: len(numbers)] for contact, numbers in ran),
             "missing": self._published - self.count("effects") if complete else 0,
         }
         if any(faults.values()):
@@ -159,6 +162,11 @@ def _of_many_tenants(count: int) -> list[Event]:
     return [(f"t{number % 50}", f"c{number % 200}") for number in range(count)]
 
 
+def _of_repeated_keys(count: int) -> list[Event]:
+    """Each key has three events, with those of other keys between them."""
+    return [("big", f"r{number // 36}-{number % 12}") for number in range(count)]
+
+
 def rate(events: int, broker: str) -> dict[str, float]:
     with serving(PER_S, 0.02) as api, deployed(broker, {"rate": f"{PER_S}/s"}, api.server_address[1]) as deployment:
         deployment.publish(_of_many_tenants(events))
@@ -189,7 +197,10 @@ def running(events: int, broker: str) -> dict[str, float]:
 
 
 def fairness(events: int, broker: str) -> dict[str, float]:
+    """Each event of the import has a key of its own, which costs most. Since only the first few hundred run, further events
+    come before them whose keys repeat, for the audit of order."""
     with deployed(broker, {"rate": f"{PER_S}/s", "running": RUNNING, "by": "tenant"}) as deployment:
+        deployment.publish(_of_repeated_keys(REPEATED))
         deployment.publish([("big", f"c{number}") for number in range(events)])
         deployment.publish([(f"t{number}", f"other{number}") for number in range(OTHERS)])
         began_s = time.monotonic()
@@ -200,6 +211,7 @@ def fairness(events: int, broker: str) -> dict[str, float]:
         began_s = time.monotonic()
         deployment.until(lambda: deployment.count("effects") >= before + min(200, events // 50), every_s=0.05)
         per_s = (deployment.count("effects") - before) / (time.monotonic() - began_s)
+        deployment.until(lambda: deployment.count("(select 1 from effects group by contact having count(*) > 1) repeated"))
         deployment.audit(complete=False)
     return {"others_s": others_s, "tenant_per_s": per_s}
 
