@@ -7,6 +7,7 @@ import json
 import pytest
 
 from bothends.core.limits import Use
+from bothends.stores.common.limits import read_slots
 from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers
 from bothends.stores.steps import run
 from tests.cli.conftest import SHOP
@@ -84,7 +85,25 @@ def test_waiting_is_told_from_failing_and_only_a_line_that_does_not_move_is_red(
 
     shelf.sql("update {s}.consumers set seen_at = {now}")
     assert kinds(1) == ["limit_stuck"]
-    shelf.sql("insert into {s}.limit_counters values (:name, {unix}, {unix})", name=ACME.counter)
+    shelf.sql("insert into {s}.limit_counters values (:name, {unix}, {unix}, '[]')", name=ACME.counter)
+
+    def serve(consumer):
+        _, turns, now_s = run(read_slots(shelf.store.admin, [ACME.counter]), shelf.connection)
+        shelf.sql("update {s}.limit_counters set turns = :turns", turns=turns[ACME.counter].encode_served(consumer, now_s))
+
+    serve(shelf.consumer() + 1)
+    assert kinds(1) == ["limit_stuck"], "the runs of another consumer do not move this line"
+    shelf.sql("update {s}.consumers set paused = true")
+    assert bothends.json("limits", "list")[0]["waits"][0]["stuck_s"] is None
+    shelf.sql("update {s}.consumers set paused = false")
+    shelf.sql(
+        "insert into {s}.outages "
+        "values (:consumer, 'order.created', 1, 'open', 'stripe', '', {unix}, {unix}, 1, 0, '', '', 0, 0)",
+        consumer=shelf.consumer(),
+    )
+    assert kinds(1) == ["system_unavailable"]
+    shelf.sql("delete from {s}.outages")
+    serve(shelf.consumer())
     assert kinds(0) == []
     shelf.sql("update {s}.consumers set seen_at = {ago:day_s}", day_s=86_400.0)
     assert kinds(1) == ["no_worker"]

@@ -7,6 +7,7 @@ import uuid
 
 import pytest
 
+from bothends.core.limit_lateness import Lateness
 from bothends.core.limit_slots import Counter, Demand, allot
 from bothends.core.limits import Limit, Rate, Use, text_of_value
 from bothends.errors import ConfigError
@@ -92,3 +93,21 @@ def test_a_clock_that_was_set_back_stops_nothing():
 def test_a_free_slot_of_running_is_used_at_once():
     counters = {API.counter: Counter(None, 1, NOW, paces=True)}
     assert allot([Demand(1, [API]), Demand(2, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == NOW
+
+
+def test_a_slot_that_is_owed_is_not_taken_ahead_and_the_others_are_used():
+    def count_runs(counter):
+        return allot([Demand(key, [API]) for key in range(50)], {API.counter: counter}, NOW, pace_s=2.0, grace_s=0.0).decided
+
+    slow, fast = (Counter(Rate(runs, 1.0), math.inf, NOW - 0.05, paces=True) for runs in (10, 1000))
+    assert (count_runs(slow), count_runs(slow._replace(owed=1))) == (1, 0)
+    assert count_runs(fast._replace(owed=1)) == count_runs(fast) - 1 > 0
+    assert Counter(None, 3, 0.0, owed=1).count_room(NOW, NOW) == 2
+
+
+def test_a_delay_that_all_runs_have_soon_costs_no_slots():
+    lateness = Lateness()
+    forfeited = [lateness.forfeits_slot(number, 0.3, 0.04) for number in range(60)]
+    assert forfeited[0]
+    assert not any(forfeited[40:])
+    assert lateness.forfeits_slot("slower", 0.4, 0.04)

@@ -76,7 +76,7 @@ STAYS = {
         "inbox": "consumer state changed_at expires",
         "kept": "id source topic at count size manifest pages",
         "kept_topics": "source topic outbox began listed added listed_at busy_at ended",
-        "limit_counters": "slot_at expires",
+        "limit_counters": "slot_at expires turns",
         "manifests": "id consumer origin number since count missing",
         "outages": "consumer handler version state system call since next_at serial proven probes pace",
         "parked_seq": "one last_value",

@@ -13,15 +13,15 @@ from bothends import ConfigError, Limit, Retry, Service, event
 from bothends.admin import status
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import Room
-from bothends.core.limits import Bounds, Rate
-from bothends.handling.transactions.limit_gate import limit_gates
+from bothends.core.limits import Bounds
+from bothends.handling.transactions.limit_gate import LimitGate, limit_gates
 from bothends.handling.transactions.line_waker import LineWaker
 from bothends.service import check_receivers
-from bothends.stores.common.limits import read_slots, store_override
+from bothends.stores.common.limits import store_override
 from bothends.system.processes import this_process
 from bothends.testing import Harness
 from tests.waiting import until
-from tests.worker.conftest import TOPIC, Placed
+from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.looking import assigned, paused
 from tests.worker.test_expired_requests import Cancel
 from tests.worker.working import fast_time, lag, publish, working
@@ -255,21 +255,66 @@ def test_an_expired_request_takes_no_slot(desk, effects):
     assert ran == ["timely"]
 
 
-@pytest.mark.parametrize("running", [None, 5])
-def test_a_line_gets_its_share_of_a_rate_whose_slots_another_consumer_takes_ahead(desk, running):
-    shared = limit(rate="1/h", running=running)
-    desk.declare(lambda event, ctx: desk.note(ctx))
-    desk.consumer.handle(Cancel)(lambda _: None)  # so the limit does not pace this consumer
-    desk.consumer.handlers["order.placed"] = replace(desk.consumer.handlers["order.placed"], limits=(shared,))
-    desk._config = replace(desk.config, gates=limit_gates(desk.consumer, lambda: False))
-    desk.config.gates[1]._pause_until = lambda config, until_s: iter(())
-    assert desk.deliver(desk.record("a", "a")) + desk.deliver(desk.record("b", "b")) == ["processed", "parked"]
+@pytest.fixture
+def sharing(desk, monkeypatch):
+    """Returns a function that gives two consumers one limit, with the gates of a worker."""
+    monkeypatch.setattr("bothends.core.limit_turns.WAIT_LAPSES_S", 1e6)
+    other = Desk(desk.store)
 
-    def next_slot_in(seconds):
-        now_s = desk.run(read_slots(desk.store.admin, [f"{shared.name}:"])).now_s
-        rate = Rate.parse(shared.rate)
-        desk.run(desk.store.inbox.store_slots({f"{shared.name}:": (now_s + seconds + rate.burst_s - rate.spacing_s, now_s)}))
-        return desk.run(LineWaker(desk.config).wake_all_lines()).keys
+    def share(shared, handler=None, **options):
+        for one in (desk, other):
+            one.declare(handler or (lambda event, ctx: None), limit=shared, **options)
+            one._config = replace(one.config, gates=limit_gates(one.consumer, lambda: False))
+        return desk, other
 
-    assert [next_slot_in(3_000), next_slot_in(2_000), next_slot_in(1_000), next_slot_in(1.9)] == [0, 0, 0, 1]
-    assert desk.retry_keys(forward_s=0.01) == [("b", "processed")]
+    yield share
+    other.close()
+
+
+def test_consumers_take_turns_at_a_rate_whoever_asks_first(sharing):
+    greedy, other = sharing(limit(rate="1/h", by="amount"))
+    assert greedy.deliver(*(of(greedy, 1, f"g{n}") for n in range(4))) == ["processed", *["parked"] * 3]
+    assert other.deliver(*(of(other, 1, f"o{n}") for n in range(2))) == ["parked"] * 2
+    ran = []
+    for _ in range(5):
+        ran += after(greedy, HOUR_S) + after(other, 0)
+        assert after(other, 0) + after(greedy, 0) == []
+    assert ran == ["o0", "g1", "o1", "g2", "g3"]
+
+
+@pytest.mark.parametrize("comes", [True, False])
+def test_a_slot_of_running_is_left_for_a_consumer_that_was_refused_but_not_for_long(sharing, monkeypatch, comes):
+    def handler(event, ctx):
+        if ctx.message.id == "g1":
+            assert other.deliver(of(other, 1, "o1")) == ["parked"]
+
+    greedy, other = sharing(limit(running=1, by="amount"), handler, effects=True)
+    greedy._config = replace(greedy.config, worker=this_process())
+    greedy.run(greedy.store.sessions.open(greedy.connection.driver, 60.0))
+    assert greedy.deliver(of(greedy, 1, "g1")) + greedy.deliver(of(greedy, 1, "g2")) == ["processed", "parked"]
+    assert after(greedy, 0) == []
+    if comes:
+        assert after(other, 0) == ["o1"]
+    else:
+        monkeypatch.setattr("bothends.core.limit_turns.WAIT_LAPSES_S", 0)
+    assert after(greedy, 0) == ["g2"]
+
+
+@pytest.mark.parametrize(("delays", "slots"), [(0, 1), (1, 2), (100, 3)])
+@pytest.mark.parametrize("effects", [False, True])
+def test_a_run_that_is_delayed_after_its_start_marker_takes_a_new_slot_at_most_twice(
+    sharing, monkeypatch, effects, delays, slots
+):
+    calls, taken = [], []
+    desk, _ = sharing(limit(rate="1000/h"), lambda event, ctx: calls.append(ctx.attempt), effects=effects)
+    desk.config.batch_sizer.clock = lambda: 1_000.0 * min(len(taken), delays)
+    confirm = LimitGate.confirm
+
+    def confirm_slowly(*arguments):
+        part = yield from confirm(*arguments)
+        taken.append(part)
+        return part
+
+    monkeypatch.setattr(LimitGate, "confirm", confirm_slowly)
+    assert desk.deliver(desk.record("a")) == ["processed"]
+    assert (len(taken), calls, desk.rows("id", "runs")) == (slots, [1], [])

@@ -10,7 +10,7 @@ __all__ = ["find_stuck_lines"]
 
 
 def find_stuck_lines(status: ConsumerStatus) -> list[Problem]:
-    """A consumer without a worker, or one that is paused, has a finding of its own."""
+    """A consumer without a worker has a finding of its own."""
     return [
         Problem(
             what=f"{amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, and a run is overdue",
@@ -20,5 +20,5 @@ def find_stuck_lines(status: ConsumerStatus) -> list[Problem]:
             subject=wait["limit"],
         )
         for wait in status.get("limits", ())
-        if wait["stuck_s"] is not None and status["worker_alive"] and not status["paused"]
+        if wait["stuck_s"] is not None and status["worker_alive"]
     ]

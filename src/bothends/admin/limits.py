@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from bothends.admin import outages
 from bothends.admin.console import Console, Database
 from bothends.admin.status_types import ConsumerStatus, LimitStatus, LimitWait, WaitingValue
 from bothends.core.capped_counts import at_least, capped_names
@@ -17,6 +18,7 @@ from bothends.repairs.errors import NotThere
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
 from bothends.stores.common.limits import read_overrides, read_slots, remove_override, store_override
+from bothends.stores.consumers import is_paused
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.line_rows import LISTED_MAX, ListedLine, list_lines
 from bothends.stores.operations.queries import COUNT_MAX
@@ -51,7 +53,7 @@ def _read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | 
             "consumer": name,
             "keys": at_least(sum(keys), len(lines) >= LISTED_MAX or max(keys) >= COUNT_MAX),
             "oldest_age_s": rounded(max(line.age_s for line in own.values())),
-            "stuck_s": None if declared is None else (yield from _measure_standstill(admin, declared, limit, own)),
+            "stuck_s": None if declared is None else (yield from _measure_standstill(admin, number, declared, limit, own)),
             "longest": [_describe_value(use, line) for use, line in longest if use.digest],
             "capped": [],
         }
@@ -65,17 +67,27 @@ def _describe_value(use: Use, line: ListedLine) -> WaitingValue:
 
 
 def _measure_standstill(
-    admin: AdminSteps, declared: Consumer, name: str, lines: Mapping[Use, ListedLine]
+    admin: AdminSteps, number: int, declared: Consumer, name: str, lines: Mapping[Use, ListedLine]
 ) -> Steps[float | None]:
-    """Returns the seconds for which a line's next run is overdue, if that is longer than a handler may take."""
-    patience_s = STUCK_S + max(one.timeout_s for one in declared.service.consumers.values() if _shares(one, declared, name))
+    """Returns the seconds for which a line's next run is overdue, if that is longer than a handler may take. The runs of other
+    consumers excuse one round of turns. During a pause or an outage no run is due."""
+    timeout_s = max(one.timeout_s for one in declared.service.consumers.values() if _shares(one, declared, name))
+    patience_s = STUCK_S + timeout_s
     old = {use.counter: line.age_s for use, line in lines.items() if line.age_s > patience_s}
     if not old or (limit := declared_limits(declared).get(name)) is None:
         return None
+    circuits = yield from outages.read(admin, number)
+    if (yield from is_paused(admin, number)) or any(one["state"] != "retrying" for one in circuits):
+        return None
     rate = Bounds(limit.rate, limit.running).replaced_by((yield from read_overrides(admin)).get(name)).rate
     spacing_s = 0.0 if rate is None else Rate.parse(rate).spacing_s
-    latest, now_s = yield from read_slots(admin, old)
-    overdue_s = max(min(age_s, now_s - latest[counter] - spacing_s) for counter, age_s in old.items())
+    latest, turns, now_s = yield from read_slots(admin, old)
+    overdue_s = 0.0
+    for counter, age_s in old.items():
+        unused_s = min(age_s, now_s - latest[counter] - spacing_s)
+        round_s = spacing_s + turns[counter].count_others(number) * (spacing_s + timeout_s)
+        unserved_s = min(age_s, now_s - turns[counter].find_served_s(number)) - round_s
+        overdue_s = max(overdue_s, unused_s, unserved_s)
     return rounded(overdue_s) if overdue_s > patience_s else None
 
 

@@ -28,6 +28,10 @@ class Counter(NamedTuple):
     """How many more may run at once."""
     slot_at: float
     paces: bool = False
+    owed: int = 0
+    """Slots that must be left for other consumers, whose turn comes first."""
+    is_contested: bool = False
+    """Whether another consumer may soon ask for it."""
 
     def find_next_slot(self, now_s: float) -> float:
         """A latest slot further ahead than possible was given out before the clock was set back, and is forgotten."""
@@ -36,17 +40,24 @@ class Counter(NamedTuple):
         return max(now_s, self.slot_at + self.rate.spacing_s)
 
     def find_ready_time(self, now_s: float) -> float:
-        """Returns when the next run may begin; infinity while too many run."""
-        if self.free <= 0:
+        """Returns when the next run may begin; infinity while too many run, or while the next slots are owed."""
+        if self.free <= self.owed:
             return math.inf
-        return now_s if self.rate is None else max(now_s, self.find_next_slot(now_s) - self.rate.burst_s)
+        if self.rate is None:
+            return now_s
+        ready_s = self.find_next_slot(now_s) - self.rate.burst_s
+        if self.owed and now_s - self.owed * self.rate.spacing_s < ready_s <= now_s + AHEAD_MAX_S:
+            return math.inf
+        return max(now_s, ready_s)
 
     def count_room(self, now_s: float, until_s: float) -> float:
         """Returns how many runs may begin until then."""
+        if self.find_ready_time(now_s) == math.inf:
+            return 0
         if self.rate is None:
-            return max(0, self.free)
+            return self.free - self.owed
         slots = (until_s + self.rate.burst_s - self.find_next_slot(now_s)) // self.rate.spacing_s + 1
-        return max(0, min(self.free, slots))
+        return max(0, min(self.free, slots) - self.owed)
 
 
 class Demand(NamedTuple):
@@ -67,6 +78,11 @@ class Allotment:
     """The new latest slot of each counter that was used."""
     paced_by: tuple[Use, float] | None = None
     """What stops the next demand, and until when."""
+
+    def list_refusing(self) -> set[str]:
+        """Returns the counters that were waited for in vain, and have given no slot."""
+        pacing = [self.paced_by[0]] if self.paced_by is not None and self.start_s is None else []
+        return {use.counter for use in (*self.refused.values(), *pacing)} - self.slots.keys()
 
 
 def allot(

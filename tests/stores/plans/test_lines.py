@@ -39,7 +39,8 @@ def ask_as_a_worker(store):
             inbox.join_lines(1, {key: "long"}),
             read_slots(store.admin, ["short7"]),
             inbox.lock_counters(["short7"]),
-            inbox.store_slots({"short7": (1.0, 2.0)}),
+            inbox.store_slots({"short7": (1.0, 2.0, "[]")}),
+            inbox.replace_turns({"short7": ("[]", "[]")}),
         ):
             run(steps, connection)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import math
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -152,14 +151,10 @@ class Delivery(msgspec.Struct, eq=False):
     """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
     waiting: Waiting | None = None
     """Set if it must not run now, although nothing is wrong with it."""
-    begin_by_s: float = math.inf
-    """The time of ``BatchSizer.clock`` until which a gate lets its run begin."""
     uses: Sequence[Use] | None = None
     """Its limits, once they are read."""
     slot_s: float | None = None
     """The time of that clock for which it has slots of its limits."""
-    was_passed_over: bool = False
-    """Whether others have taken the slots that its line waits for. It then takes its own as far ahead as they do."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:

@@ -4,7 +4,7 @@ A *gate* is one reason for waiting, such as a limit. It sets ``Delivery.waiting`
 and puts its key into a line (``stores/common/lines.py``). Gates are the only authority: a key that is woken asks again, and so
 does a transaction that was rolled back.
 
-    set_aside ─▶ reserve ─▶ start marker ─▶ confirm ─▶ BEGIN
+    set_aside ─▶ reserve ─▶ start marker ─▶ confirm ─▶ BEGIN ─▶ find_deadline_s ─▶ handlers
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from bothends.handling.transactions.delivery import Delivery, Waiting
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["Gate", "LineRoom", "Passage", "wait_behind"]
+__all__ = ["Gate", "LineRoom", "Passage", "TooLate", "wait_behind"]
 
 
 class LineRoom(NamedTuple):
@@ -29,9 +29,13 @@ class LineRoom(NamedTuple):
     again_s: float
 
 
+class TooLate(Exception):
+    """What the gates have allowed has lapsed before a handler was called. The messages must pass them anew."""
+
+
 class Gate:
-    """Lets everything pass. All threads of a consumer share its gates. No transaction is open when a method is called, nor may
-    one be left open."""
+    """Lets everything pass. All threads of a consumer share its gates. No transaction is open when a method that has commands
+    is called, nor may one be left open."""
 
     prefix = ""
     """How the names of its lines begin. A line that belongs to no gate is woken as fast as its keys can run."""
@@ -60,6 +64,11 @@ class Gate:
         return none, and must not set ``waiting``."""
         yield from ()
         return part
+
+    def find_deadline_s(self, config: ConsumerView, runs: Sequence[Delivery]) -> float | None:
+        """Is called once, right before the first of these handlers. Returns the time of ``BatchSizer.clock`` after which no
+        further one may be called, or None if it is too late even for the first."""
+        return math.inf
 
     def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
         """Returns the room in these of its lines. Nothing is woken in a line that it leaves out."""
@@ -101,10 +110,15 @@ class Passage:
                 part = yield from gate.confirm(self._config, part, marker)
         return part
 
-    @staticmethod
-    def find_deadline_s(runs: Sequence[Delivery]) -> float:
-        """Returns the time of ``BatchSizer.clock`` after which no further one of these handlers may be called."""
-        return min((delivery.begin_by_s for delivery in runs), default=math.inf)
+    def admit(self, runs: Sequence[Delivery]) -> float:
+        """Returns the time of ``BatchSizer.clock`` after which no further one of these handlers may be called. Raises
+        TooLate if not even the first may."""
+        until_s = math.inf
+        for gate in self._gates:
+            if (deadline_s := gate.find_deadline_s(self._config, runs)) is None:
+                raise TooLate
+            until_s = min(until_s, deadline_s)
+        return until_s
 
 
 def wait_behind(deliveries: Sequence[Delivery]) -> None:

@@ -84,14 +84,14 @@ class HandlerCalls:
         passage: Passage | None,
     ) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
-        longer begin."""
+        longer begin. Raises TooLate if the gates let none begin."""
         if self.on_dead is not None:
             yield from self._call_on_dead(self.on_dead, writes)
         batch_sizer = self._config.batch_sizer
         groups = self._group_into_handler_calls(runs)
         until_s = compute_deadline_s(self._config)
         if passage is not None:
-            until_s = min(until_s, passage.find_deadline_s(runs))
+            until_s = min(until_s, passage.admit(runs))
         may_pipeline = self._config.pipeline and len(groups) > 1
         ran = 0
         for group in groups:

@@ -30,7 +30,7 @@ from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import CrashSuspect
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRuns
-from bothends.handling.transactions.gates import Passage
+from bothends.handling.transactions.gates import Passage, TooLate
 from bothends.handling.transactions.handler_calls import HandlerCalls, may_call_user_code
 from bothends.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
 from bothends.handling.transactions.pending_writes import PendingWrites
@@ -135,6 +135,8 @@ class HandlerTransaction(ABC):
             yield from self._handle_if_confirmed(part)
             self.discarded_runs.committed()
             self.blame.note_commit(head)
+        except TooLate:
+            yield Control.ROLLBACK
         except HandlerFailed as failed:
             yield Control.ROLLBACK
             yield from self.blame.handle_failed_call(failed.deliveries, failed.error)
@@ -214,6 +216,8 @@ class HandlerTransaction(ABC):
             return
         if (yield from execute_bookkeeping(expire_unless_begun(self.config, delivery))):
             return  # it has another handler now, which runs next
+        if self._passage is not None:
+            self._passage.admit([delivery])
         entered: list[str | None] = []
 
         def enter(one: Delivery) -> Commands[None]:

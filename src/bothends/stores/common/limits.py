@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from bothends.core.limit_turns import Turns
 from bothends.core.limits import Bounds
 from bothends.stores import meta
 from bothends.stores.common.lines import LineSteps
@@ -21,10 +22,16 @@ _SWEPT_MAX = 20_000
 
 
 class Slots(NamedTuple):
-    """The latest slot of each counter, and the database's time, in Unix seconds. A counter without a row has 0."""
+    """Each counter's latest slot and turns, and the database's time, in Unix seconds. A counter without a row has 0."""
 
     latest: dict[str, float]
+    turns: dict[str, Turns]
     now_s: float
+
+
+def _to_slots(rows: Sequence[tuple[str, float, str, float]]) -> Slots:
+    latest = {name: slot_at for name, slot_at, _, _ in rows}
+    return Slots(latest, {name: Turns.parse(turns) for name, _, turns, _ in rows}, max(row[3] for row in rows))
 
 
 def _as_rows(names: Collection[str]) -> str:
@@ -34,11 +41,12 @@ def _as_rows(names: Collection[str]) -> str:
 def read_slots(texts: SqlTexts, counters: Collection[str]) -> Steps[Slots]:
     """Alone, and only reads. ``counters`` must not be empty."""
     found = yield texts.sql(
-        "select name, coalesce((select c.slot_at from {s}.limit_counters c where c.name = asked.name), 0), {unix} "
+        "select name, coalesce((select c.slot_at from {s}.limit_counters c where c.name = asked.name), 0), "
+        "coalesce((select c.turns from {s}.limit_counters c where c.name = asked.name), '[]'), {unix} "
         "from {rows:asked name text}",
         asked=_as_rows(counters),
     )
-    return Slots({name: slot_at for name, slot_at, _ in found.rows}, found.rows[0][2])
+    return _to_slots(found.rows)
 
 
 def read_overrides(texts: SqlTexts) -> Steps[dict[str, Bounds]]:
@@ -77,20 +85,33 @@ class LimitSteps(LineSteps):
             "select name, 0, 0 from {rows:asked name text} where true order by name",
             unique="name",
             update="slot_at = c.slot_at",
-            returning="name, slot_at, {unix}",
+            returning="name, slot_at, turns, {unix}",
             asked=_as_rows(counters),
         )
-        return Slots({name: slot_at for name, slot_at, _ in found.rows}, max(row[2] for row in found.rows))
+        return _to_slots(found.rows)
 
-    def store_slots(self, slots: Mapping[str, tuple[float, float]]) -> Steps[None]:
-        """Inside, after ``lock_counters``. Stores each counter's latest slot, and the time from which it may be removed."""
+    def store_slots(self, slots: Mapping[str, tuple[float, float, str]]) -> Steps[None]:
+        """Inside, after ``lock_counters``. Stores each counter's latest slot, the time from which it may be removed, and its
+        turns."""
+        rows = [{"name": name, "slot_at": at, "expires": end, "turns": turns} for name, (at, end, turns) in slots.items()]
         yield from self._texts.upsert(
-            "insert into {s}.limit_counters (name, slot_at, expires) "
-            "select name, slot_at, expires from {rows:slots name text, slot_at float, expires float} where true",
+            "insert into {s}.limit_counters (name, slot_at, expires, turns) select name, slot_at, expires, turns "
+            "from {rows:slots name text, slot_at float, expires float, turns text} where true",
             unique="name",
-            update="slot_at = excluded.slot_at, expires = excluded.expires",
-            slots=json.dumps([{"name": name, "slot_at": at, "expires": end} for name, (at, end) in slots.items()]),
+            update="slot_at = excluded.slot_at, expires = excluded.expires, turns = excluded.turns",
+            slots=json.dumps(rows),
         )
+
+    def replace_turns(self, turns: Mapping[str, tuple[str, str]]) -> Steps[None]:
+        """Alone or inside. Gives each counter the second text if it still has the first. Skips what others have locked."""
+        if turns:
+            yield self._texts.change(
+                "update {s}.limit_counters as c set turns = given.fresh from {rows:given name text, seen text, fresh text} "
+                "where c.name = given.name and c.turns = given.seen "
+                "and c.name in (select name from {s}.limit_counters where name {text:names} {skip})",
+                given=json.dumps([{"name": name, "seen": seen, "fresh": fresh} for name, (seen, fresh) in turns.items()]),
+                names=self._texts.values(list(turns)),
+            )
 
     def count_running(self) -> Steps[Counter[str]]:
         """Alone, or inside after ``lock_counters``. Returns by counter how many slots the live workers have."""

@@ -45,7 +45,8 @@ create index parked_failing on {s}.parked (consumer) where reason <> 'waiting';
 create table {s}.limit_counters (
     name text primary key,                   -- the limit's name, and a hash of the value
     slot_at double precision not null,       -- the latest slot that was given out
-    expires double precision not null
+    expires double precision not null,
+    turns text not null default '[]'         -- when each consumer was served and refused; see core/limit_turns.py
 ) with (fillfactor = 50);
 -- The counters of which this run has a slot of running=, as a JSON array.
 alter table {s}.runs add column slots text;

@@ -26,7 +26,8 @@ create index bothends_parked_failing on bothends_parked (consumer) where reason 
 create table bothends_limit_counters (
     name text primary key,
     slot_at real not null,
-    expires real not null
+    expires real not null,
+    turns text not null default '[]'
 ) strict, without rowid;
 alter table bothends_runs add column slots text;
 create index bothends_runs_with_slots on bothends_runs (id) where slots is not null;

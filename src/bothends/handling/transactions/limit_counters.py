@@ -1,0 +1,180 @@
+"""Reads and changes the counters of one consumer's limits: takes slots, and notes that the consumer waits for one."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter as Tally
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from bothends.core.limit_slots import Allotment, Counter, Demand, allot
+from bothends.core.limits import STUCK_S, Bounds, Rate, Use
+from bothends.handling.transactions.commands import Commands, Control, begin_with
+from bothends.handling.transactions.consumer_view import ConsumerView
+from bothends.handling.transactions.delivery import Delivery
+from bothends.handling.transactions.gates import LineRoom
+from bothends.handling.transactions.limit_uses import find_uses
+from bothends.handling.transactions.line_waker import WOKEN_MAX
+from bothends.service import Consumer
+from bothends.service.limits import declared_limits, pacing_limits
+from bothends.stores.common.limits import Slots, read_overrides, read_slots
+from bothends.stores.steps import Steps
+
+__all__ = ["POLL_S", "LimitCounters", "Taken"]
+
+POLL_S = 0.05
+_WAKE_AHEAD_S, _GRACE_S = 0.04, 0.08
+"""Seconds before its slot at which a key is woken, and for which its thread then waits at most."""
+_OVERRIDES_S = 1.0
+_SWEEP_S, _SWEEP_SLOTS = 60.0, 5_000
+"""Old counters are removed after so many seconds or slots."""
+
+
+class Taken(NamedTuple):
+    """An allotment for ``asking``, and the database's time less that of ``BatchSizer.clock``."""
+
+    asking: Sequence[Delivery]
+    allotment: Allotment
+    offset_s: float
+
+    @property
+    def start_s(self) -> float | None:
+        """When the runs begin, by ``BatchSizer.clock``."""
+        return None if self.allotment.start_s is None else self.allotment.start_s - self.offset_s
+
+
+class LimitCounters:
+    """Unless it ``may_pause``, no slot is taken ahead and consumers take no turns, since time may stand still.
+    Threads share its fields without a lock, since a lost update only costs time."""
+
+    def __init__(self, consumer: Consumer, *, may_pause: bool) -> None:
+        self._may_pause = may_pause
+        self._declared = {name: Bounds(one.rate, one.running) for name, one in declared_limits(consumer).items()}
+        self.pacing = pacing_limits(consumer) if may_pause else set()
+        self._bounds = self._declared
+        self._rates: Mapping[str, Rate] = {}
+        self._read_bounds_at = self._sweep_at = -math.inf
+        self._unswept = 0
+
+    def refresh(self, config: ConsumerView) -> Steps[None]:
+        """Reads the operators' numbers and removes old counters, if that is due."""
+        yield from self._read_bounds(config)
+        now_s = config.batch_sizer.clock()
+        if now_s >= self._sweep_at or self._unswept >= _SWEEP_SLOTS:
+            self._sweep_at = now_s + _SWEEP_S
+            self._unswept = 0
+            yield from config.store.inbox.sweep_counters()
+
+    def has_running(self, uses: Collection[Use]) -> bool:
+        return any(self._bounds[use.limit].running for use in uses)
+
+    def find_late_s(self, uses: Collection[Use]) -> float:
+        return min((rate.late_s for use in uses if (rate := self._rates.get(use.limit)) is not None), default=math.inf)
+
+    def look(self, config: ConsumerView, part: Sequence[Delivery], pace_s: float) -> Steps[Taken]:
+        """Returns what ``take`` would give now, and takes nothing."""
+        asking = [delivery for delivery in part if delivery.is_runnable]
+        uses = {use for delivery in asking for use in find_uses(config.consumer, delivery)}
+        slots = yield from read_slots(config.store.admin, {use.counter for use in uses})
+        offset_s = slots.now_s - config.batch_sizer.clock()
+        counters = yield from self._read_counters(config, uses, slots)
+        allotment = self._allot(config, asking, counters, slots.now_s, pace_s)
+        yield from config.store.inbox.replace_turns(self._encode_refusals(config, allotment.list_refusing(), slots))
+        return Taken(asking, allotment, offset_s)
+
+    def take(self, config: ConsumerView, part: Sequence[Delivery], pace_s: float, marker: int | None = None) -> Commands[Taken]:
+        """With a start marker nothing is refused, since that must be decided before it: the allotment ends there."""
+        inbox = config.store.inbox
+        asking = [delivery for delivery in part if delivery.is_runnable]
+        uses = {use for delivery in asking for use in find_uses(config.consumer, delivery)}
+        slots = yield from begin_with(inbox.lock_counters({use.counter for use in uses}))
+        offset_s = slots.now_s - config.batch_sizer.clock()
+        counters = yield from self._read_counters(config, uses, slots)
+        allotment = self._allot(config, asking, counters, slots.now_s, pace_s)
+        if marker is not None and allotment.refused:
+            allotment = self._allot(config, asking[: min(allotment.refused)], counters, slots.now_s, pace_s)
+        yield from inbox.replace_turns(self._encode_refusals(config, allotment.list_refusing(), slots))
+        if allotment.slots:
+            keep_s = STUCK_S + config.consumer.timeout_s
+            yield from inbox.store_slots(
+                {
+                    name: (
+                        at_s,
+                        at_s + keep_s + (0.0 if (rate := counters[name].rate) is None else rate.spacing_s),
+                        slots.turns[name].encode_served(config.number, at_s),
+                    )
+                    for name, at_s in allotment.slots.items()
+                }
+            )
+            if marker is not None and (running := [name for name in allotment.slots if counters[name].free < math.inf]):
+                yield from inbox.note_running(marker, running)
+        yield Control.COMMIT
+        self._unswept += len(counters)
+        return Taken(asking, allotment, offset_s)
+
+    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+        """The line of a limit that this release does not declare has room for all."""
+        rooms = dict.fromkeys(lines, LineRoom(WOKEN_MAX, POLL_S))
+        uses = {line: use for line in lines if (use := Use.of_line(line)).limit in self._declared}
+        if not uses:
+            return rooms
+        yield from self._read_bounds(config)
+        slots = yield from read_slots(config.store.admin, {use.counter for use in uses.values()})
+        counters = yield from self._read_counters(config, uses.values(), slots)
+        until_s = slots.now_s + (_WAKE_AHEAD_S if self._may_pause else 0.0)
+        for line, use in uses.items():
+            counter = counters[use.counter]
+            ready_s = counter.find_ready_time(slots.now_s)
+            again_s = ready_s - until_s if until_s < ready_s < math.inf else POLL_S
+            rooms[line] = LineRoom(int(min(counter.count_room(slots.now_s, until_s), WOKEN_MAX)), again_s)
+        yield from self._note_refused_lines(config, {line: use for line, use in uses.items() if not rooms[line].keys}, slots)
+        return rooms
+
+    def _note_refused_lines(self, config: ConsumerView, uses: Mapping[str, Use], slots: Slots) -> Steps[None]:
+        """A line whose first key is woken already waits for a thread, and a slot that others left for it would be lost."""
+        inbox = config.store.inbox
+        if refusals := self._encode_refusals(config, [use.counter for use in uses.values()], slots):
+            firsts = yield from inbox.first_turns(config.number, [line for line in uses if uses[line].counter in refusals])
+            asleep = {uses[line].counter for line, turns in firsts.items() if turns.first == turns.asleep}
+            yield from inbox.replace_turns({name: refusals[name] for name in asleep})
+
+    def _encode_refusals(self, config: ConsumerView, counters: Collection[str], slots: Slots) -> dict[str, tuple[str, str]]:
+        """Returns the old and the new turns of those counters at which a refusal must be stored."""
+        return {
+            name: (slots.turns[name].text, text)
+            for name in counters
+            if self._may_pause and (text := slots.turns[name].encode_refused(config.number, slots.now_s)) is not None
+        }
+
+    def _allot(
+        self, config: ConsumerView, asking: Sequence[Delivery], counters: Mapping[str, Counter], now_s: float, pace_s: float
+    ) -> Allotment:
+        is_woken = self._may_pause and any(delivery.stored is not None for delivery in asking[:1])
+        demands = [Demand(delivery.queue, find_uses(config.consumer, delivery)) for delivery in asking]
+        if any(counter.is_contested for counter in counters.values()):
+            pace_s = _GRACE_S  # as far ahead as a line can take slots
+        return allot(demands, counters, now_s, pace_s=pace_s, grace_s=_GRACE_S if is_woken else 0.0)
+
+    def _read_counters(self, config: ConsumerView, uses: Collection[Use], slots: Slots) -> Steps[dict[str, Counter]]:
+        bounds = self._bounds
+        has_running = any(bounds[use.limit].running for use in uses)
+        running = (yield from config.store.inbox.count_running()) if has_running else Tally[str]()
+        return {
+            use.counter: Counter(
+                self._rates.get(use.limit),
+                (bounds[use.limit].running or math.inf) - running[use.counter],
+                slots.latest[use.counter],
+                paces=use.limit in self.pacing,
+                owed=slots.turns[use.counter].count_before(config.number, slots.now_s),
+                is_contested=slots.turns[use.counter].is_contested(config.number, slots.now_s),
+            )
+            for use in uses
+        }
+
+    def _read_bounds(self, config: ConsumerView) -> Steps[None]:
+        now_s = config.batch_sizer.clock()
+        if now_s >= self._read_bounds_at or not self._may_pause:
+            overrides = yield from read_overrides(config.store.admin)
+            self._bounds = {name: bounds.replaced_by(overrides.get(name)) for name, bounds in self._declared.items()}
+            self._rates = {name: Rate.parse(bounds.rate) for name, bounds in self._bounds.items() if bounds.rate is not None}
+            self._read_bounds_at = now_s + _OVERRIDES_S

@@ -1,0 +1,86 @@
+"""Finds the limits of a message, and the messages that need no slot since their handlers will not be called."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import takewhile
+
+from bothends.asking.reply_rows import is_over
+from bothends.core.error_texts import quote_error
+from bothends.core.limits import Limit, Use, text_of_value
+from bothends.errors import Undecodable
+from bothends.handling.transactions.consumer_view import ConsumerView
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting
+from bothends.handling.transactions.replies import EXPIRED, expire, expire_unless_begun
+from bothends.service import Consumer
+from bothends.stores.steps import Steps
+
+__all__ = ["cut_before", "exempt_expired_requests", "find_uses", "separate_known_outcomes"]
+
+
+def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
+    """Returns the limits of a message, those with a value first. One whose value cannot be read is broken, and has none.
+    The values are read once, since a handler may change its event."""
+    if delivery.uses is None:
+        assert delivery.handler is not None
+        limits = {one.name: one for one in (*consumer.limits, *delivery.handler.limits)}.values()
+        try:
+            delivery.uses = sorted((_use_of(limit, delivery) for limit in limits), key=lambda use: not use.digest)
+        except Undecodable as error:
+            delivery.decoded = DecodeResult.BROKEN
+            delivery.problem = error
+            delivery.uses = ()
+    return delivery.uses
+
+
+def _use_of(limit: Limit, delivery: Delivery) -> Use:
+    if limit.by is None:
+        return Use(limit.name)
+    assert delivery.handler is not None
+    assert delivery.message is not None
+    try:
+        text = text_of_value(delivery.handler.read_value(delivery.event, delivery.message, limit.by))
+    except Exception as error:  # it may be a function of the application
+        raise Undecodable(f"by= of the limit {limit.name} has failed: {quote_error(error)}", reason="schema") from error
+    redactor = delivery.redactor
+    is_secret = bool(redactor) and (not isinstance(limit.by, str) or redactor.text(text, [limit.by]) != text)
+    return Use.of_value(limit.name, text, is_secret=is_secret)
+
+
+def exempt_expired_requests(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
+    """Their handlers are not called. If they took slots, a backlog of them would make all later requests expire too."""
+    expire(config, deliveries)
+    for delivery in deliveries:
+        if delivery.effects and is_over(dict(delivery.record.headers), config.now()):
+            yield from expire_unless_begun(config, delivery)
+        if delivery.handler is EXPIRED:
+            delivery.uses = ()
+
+
+def separate_known_outcomes(config: ConsumerView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
+    """Lets duplicates, and messages behind one that has just failed, take no slot. They get a transaction of their own, in
+    which they count as waiting: if one must run after all, it is parked and asks again."""
+    new = [one for one in part if one.is_runnable and one.stored is None]
+    has_inbox = config.consumer.inbox
+    names = set((yield from config.store.inbox.known(config.number, [one.name for one in new])) if new and has_inbox else ())
+    failed = set()
+    idle = []
+    for delivery in part:
+        if delivery.failure is not None and delivery.failure.fate == "retry":
+            failed.add(delivery.queue)
+        elif delivery.is_runnable and delivery.stored is None:
+            if delivery.uses and (delivery.queue in failed or (has_inbox and delivery.name in names)):
+                idle.append(delivery)
+            names.add(delivery.name)
+    if not idle or idle[0] is not new[0]:
+        return cut_before(part, idle)
+    part = cut_before(part, [one for one in new if one not in idle])
+    for delivery in part:
+        if delivery.is_runnable:
+            delivery.waiting = Waiting(find_uses(config.consumer, delivery)[0].line)
+    return part
+
+
+def cut_before(part: Sequence[Delivery], later: Sequence[Delivery]) -> Sequence[Delivery]:
+    """Returns the messages before the first one of ``later``."""
+    return list(takewhile(lambda delivery: delivery is not later[0], part)) if later else part
