@@ -21,6 +21,7 @@ from bothends import Context, Limit, Service, event
 from bothends.admin import dead_letters
 from bothends.app import of
 from bothends.brokers import open_broker
+from bothends.core.limits import Use
 from bothends.core.start_markers import Call
 from bothends.repairs import redrive_jobs
 from bothends.repairs.audit import Actor
@@ -252,6 +253,17 @@ class Shop:
                 history=history,
                 pages=json.dumps([[0, {EVIL: [EVIL]}]]).encode(),
             )
+        self.shelf.sql(
+            "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn) "
+            "select consumer, topic, keyed, :b, 'waiting', next_at, :line, 1 from {s}.blocked_keys limit 1",
+            b=b"waits " + EVIL.encode(),
+            line=Use("warehouse", "digest", EVIL).line,
+        )
+        self.shelf.sql(
+            "insert into {s}.outages (consumer, handler, version, state, system, call, since, next_at, serial, proven, keys, "
+            "probe, probes, pace) select id, :t, 1, 'open', :t, :t, {unix}, {unix}, 1, 0, '', '', 0, 0 from {s}.consumers",
+            t=EVIL,
+        )
         self.run(EVIL, Call(EVIL, EVIL, EVIL, EVIL.encode(), 2), worker=EVIL)
         self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_id": EVIL, "event_ids": ["lost1", EVIL]}
 
