@@ -38,8 +38,18 @@ _GIVEN = (
 """The messages of ``_columns``."""
 
 
-def _columns(messages: Sequence[StoredMessage]) -> dict[str, Any]:
-    return {name: list(column) for name, column in zip(MESSAGE, zip(*map(message_values, messages), strict=True), strict=True)}
+def _columns(messages: Sequence[StoredMessage]) -> dict[str, str]:
+    """Writes the arrays itself: the driver's general way took a third of a worker's time for parking."""
+    columns = zip(*map(message_values, messages), strict=True)
+    return {name: _write_array(kind, column) for (name, kind), column in zip(MESSAGE.items(), columns, strict=True)}
+
+
+def _write_array(kind: str, values: Sequence[Any]) -> str:
+    if kind == "text":
+        return texts(values)
+    if kind == "bytea":
+        return "{" + ",".join(["null" if value is None else f'"\\\\x{value.hex()}"' for value in values]) + "}"
+    return "{" + ",".join(["null" if value is None else str(value) for value in values]) + "}"
 
 
 class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
