@@ -83,12 +83,21 @@ class LimitConformance(Bench):
         """Fails: a rate is exceeded because its last slot is forgotten, or each value of ``by=`` leaves a row for ever."""
         inbox = work.store.inbox
         with work.transaction():
-            latest, now_s = work.do(inbox.lock_counters(["used", "old"]))
+            latest, _, now_s = work.do(inbox.lock_counters(["used", "old"]))
             assert latest == {"used": 0, "old": 0}
-            work.do(inbox.store_slots({"used": (now_s + 0.25, now_s + 3_600), "old": (now_s - 2, now_s - 1)}))
+            work.do(inbox.store_slots({"used": (now_s + 0.25, now_s + 3_600, "[]"), "old": (now_s - 2, now_s - 1, "[]")}))
         work.do(inbox.sweep_counters())
         assert work.do(read_slots(work.store.admin, ["used", "old"])).latest == {"used": now_s + 0.25, "old": 0}
         assert work.transact(inbox.lock_counters(["used"])).latest == {"used": now_s + 0.25}
+
+    def test_turns_are_replaced_only_as_they_were_seen(self, work: Work) -> None:
+        """Fails: a consumer that shares a limit starves, since its refusal is not stored or another's run is forgotten."""
+        inbox = work.store.inbox
+        waits = "[[1, 0, 7, true]]"
+        work.transact(inbox.lock_counters(["same", "changed"]))
+        work.do(inbox.replace_turns({"same": ("[]", waits), "changed": ("[[2, 0, 0, false]]", waits)}))
+        found = work.do(read_slots(work.store.admin, ["same", "changed"])).turns
+        assert (found["same"].text, found["changed"].text) == (waits, "[]")
 
     @concerns(many_writers=True)
     def test_one_worker_at_a_time_has_a_counter(self, work: Work, workers: Callable[[], Work]) -> None:
@@ -98,7 +107,7 @@ class LimitConformance(Bench):
         work.connection.begin()
         work.do(inbox.lock_counters(["api"]))
         with waiting(other, lambda: other.transact(inbox.lock_counters(["api"]))) as second:
-            work.do(inbox.store_slots({"api": (7.0, 8.0)}))
+            work.do(inbox.store_slots({"api": (7.0, 8.0, "[]")}))
             work.connection.commit()
         assert second.result().latest == {"api": 7.0}
 
