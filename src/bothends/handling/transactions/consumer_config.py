@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from bothends.core.retry import Retry
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.crash_suspects import CrashSuspects
+from bothends.handling.transactions.excuses import Excuses
 from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.handling.transactions.verdict import Silence
 from bothends.registry import Registry
@@ -44,6 +45,7 @@ class ConsumerConfig:
     """Returns the database's time (RFC 3339), as far as this process knows it."""
     random: Callable[[], float]
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
+    excuses: Excuses = field(default_factory=Excuses)
     waiting_calls: list[None] = field(default_factory=list)
     """Counts the calls of ``ctx.once`` that wait for another worker's lease. A list, since several threads change it."""
     batch_sizer: BatchSizer = field(default_factory=BatchSizer)

@@ -87,8 +87,6 @@ class OutageGate(Gate):
         return circuit is not None and circuit.is_tripped
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        if config.consumer.at_most_once:  # a parked message runs again after a crash
-            return
         if deliveries[0].stored is not None or any(map(self.expects_wait, deliveries)):
             yield from self._read_circuits(config)
         for delivery in deliveries:

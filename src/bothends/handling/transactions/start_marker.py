@@ -5,6 +5,7 @@ with others: those of crash suspects, and copies of a task.
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from dataclasses import replace
 from itertools import takewhile
 
 import msgspec
@@ -62,8 +63,6 @@ class StartMarker:
             call=call_of(deliveries).encoded() if len(deliveries) == 1 else "",
         )
         self.written_s = None if len(deliveries) == 1 else self._config.batch_sizer.clock()
-        if suspect is not None:
-            suspect.alone.clear()
 
     def write_ahead(self, part: Sequence[Delivery]) -> Commands[None]:
         """Like ``write``, but the marker may also serve the transactions after this one."""
@@ -74,12 +73,18 @@ class StartMarker:
             yield from self._inbox.unmark_start([self.id])
             self.id = None
 
-    def isolate_suspect(self, part: Sequence[Delivery], suspect: CrashSuspect) -> Commands[None]:
-        """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive."""
+    def isolate_suspect(self, part: Sequence[Delivery], suspect: CrashSuspect, *, is_gated: bool) -> Commands[None]:
+        """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive.
+
+        A gate may still refuse the run, and this marker is deleted then. So if it ``is_gated``, the marker of its latest death
+        stays until it is settled, and tells other processes its crashes."""
         yield from self.delete()  # only before a run: it also shows whether a COMMIT without an answer landed
         whole = suspect.lapses >= LAPSES_MAX
         alone = (yield from self._wait_for_suspect_turn(part[0], suspect, whole=whole)) is Turn.EXCLUSIVE
-        yield from self.write(part, suspect=suspect, alone=alone)
+        staying = sorted(suspect.alone)[-1:] if is_gated else []
+        replaced = [run for run in suspect.alone if run not in staying]
+        yield from self.write(part, suspect=replace(suspect, alone=replaced), alone=alone)
+        suspect.alone = staying
         assert self.id is not None
         if lapses := suspect.lapses + (not alone):
             for tries in range(1, _LAPSES_TRIES + 1):

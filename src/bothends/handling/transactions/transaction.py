@@ -73,6 +73,8 @@ class HandlerTransaction(ABC):
         """Set while the current transaction runs a crash suspect."""
         self._passage: Passage | None = None
         """Set if the messages of the current transaction have to pass gates."""
+        self._judged_suspects: set[Delivery] = set()
+        """The crash suspects that were judged ahead of the gates."""
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
         """Notes that the run of ``culprits`` was abandoned. The thread that takes over calls this, and then ``commands``."""
@@ -102,21 +104,43 @@ class HandlerTransaction(ABC):
         """Returns the messages of the next transaction, of which the gates may have set some aside. Returns none if a lock
         was in the way."""
         gates = [gate for gate in self.config.gates if gate.is_active()]
-        self._passage = Passage(self.config, gates) if gates else None
+        may_wait = gates and not self.config.consumer.at_most_once  # what is parked or given back might run again
+        self._passage = Passage(self.config, gates) if may_wait else None
         if self._passage is None or not any(delivery.is_runnable for delivery in pending):
             return first_part(pending)
-        if not (yield Control.FENCE):
-            if pending[0].is_runnable:
-                raise NotBegun
-            return pending[:1]  # its failure may still be stored
+        head = pending[0]
+        self.config.excuses.restore(head)
         try:
+            if not (yield Control.FENCE):
+                raise NotBegun
             yield from execute_bookkeeping(self.marker.delete())  # a wait is no run, and slots end with it
+            yield from self._judge_suspects_ahead(pending)
             part: Sequence[Delivery] = yield from execute_bookkeeping(self._passage.select(pending, first_part))
+        except NotBegun:
+            if head.is_runnable:
+                raise
+            return pending[:1]  # its failure may still be stored
         except Contended as contended:
             yield Control.ROLLBACK
             yield from self.blame.handle_lock_conflict(pending[:1], contended)
             return ()
+        if head.waiting is not None:
+            self.config.excuses.save(head)
         return part
+
+    def _judge_suspects_ahead(self, pending: Sequence[Delivery]) -> Commands[None]:
+        """A suspect whose handler will not run again must not wait for a gate. Parked, it would lose its saved cause."""
+        suspects = self.config.suspects
+        for delivery in pending if suspects else ():
+            suspect = suspects.get(delivery.name)
+            if suspect is not None and delivery.is_runnable and delivery not in self._judged_suspects:
+                yield from self._judge_suspect(delivery, suspect)
+                self._judged_suspects.add(delivery)
+
+    def _judge_suspect(self, delivery: Delivery, suspect: CrashSuspect) -> Commands[None]:
+        """Charges a suspect with the cause that was saved for its ``on_dead``, or else with its crashes. May be repeated."""
+        yield from execute_bookkeeping(resume_on_dead(self.config, delivery, suspect))
+        self.blame.count_crashes(delivery, suspect)
 
     def _try_transaction(self, part: Sequence[Delivery]) -> Commands[None]:
         """Carries out one transaction, a suspect's while nothing else runs. If it ends without a commit, decides what
@@ -177,14 +201,13 @@ class HandlerTransaction(ABC):
         """Decides what the transaction will call, and commits what must be known if that kills the process."""
         head = part[0]
         if suspect is not None:
-            yield from execute_bookkeeping(resume_on_dead(self.config, head, suspect))
-            self.blame.count_crashes(head, suspect)
+            yield from self._judge_suspect(head, suspect)
         if self.config.consumer.commands:
             expire(self.config, part)
         on_dead = self.calls.on_dead = head.on_dead
         if any(may_call_user_code(delivery) for delivery in part):
             if suspect is not None:
-                yield from execute_bookkeeping(self.marker.isolate_suspect(part, suspect))
+                yield from execute_bookkeeping(self.marker.isolate_suspect(part, suspect, is_gated=self._passage is not None))
             elif self._passage is not None:
                 yield from execute_bookkeeping(self.marker.write(part))
             else:
