@@ -127,7 +127,7 @@ def test_the_script_runs_line_by_line(shop: Shop) -> None:
 
     said = shop.run("bash", "-c", script(group["fingerprint"][:6]), hang_s=5 * HANG_S)  # each line starts Python
 
-    assert '"waiting": 0' in said
+    assert re.search(r'"outboxes": \[\s*\{[^{}]*?"waiting": 0,', said)
     assert re.search(r"^7f3c-order\t", said, re.MULTILINE)  # keys list, before it was skipped
     assert re.search(r"^key 7f3c-order of \S+inventory.stock: the key goes on$", said, re.MULTILINE)
     assert re.search(r"^4 dead letters of \S+: (4 ready|3 ready, 1 overtaken .*)$", said, re.MULTILINE)

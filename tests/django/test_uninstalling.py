@@ -1,5 +1,7 @@
 """What Django's ``migrate bothends zero`` and ``flush`` do with tasks that the broker still has."""
 
+import json
+
 import pytest
 
 from tests.django.task_projects import BACKEND, write_tasks
@@ -19,6 +21,10 @@ def runs(project):
     return sorted(file.read_text().split()) if file.exists() else []
 
 
+def count_unpublished(project):
+    return json.loads(project.manage("bothends", "status", "--json"))["outboxes"][0]["waiting"]
+
+
 def run_until(project, condition, *command):
     process = project.start("bothends", *command, BOTHENDS_PARTITIONS="1")
     project.until(condition)
@@ -34,7 +40,7 @@ def test_finished_tasks_stay_finished_and_published_ones_still_run(project, empt
     project.python(ENQUEUE.format(["done"]))
     run_until(project, lambda: runs(project) == ["done"], "run")
     project.python(ENQUEUE.format(["published"]))
-    run_until(project, lambda: '"waiting": 0' in project.manage("bothends", "status", "--json"), "relay")
+    run_until(project, lambda: count_unpublished(project) == 0, "relay")
     if emptying == "zero":
         project.manage("migrate", "bothends", "zero")
         project.migrate()
