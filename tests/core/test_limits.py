@@ -9,6 +9,7 @@ import pytest
 
 from bothends.core.limit_lateness import Lateness
 from bothends.core.limit_slots import Counter, Demand, allot
+from bothends.core.limit_turns import Turns
 from bothends.core.limits import Limit, Rate, Use, text_of_value
 from bothends.errors import ConfigError
 
@@ -111,3 +112,56 @@ def test_a_delay_that_all_runs_have_soon_costs_no_slots():
     assert forfeited[0]
     assert not any(forfeited[40:])
     assert lateness.forfeits_slot("slower", 0.4, 0.04)
+
+
+def count_runs_beside_a_slow_consumer(shared, own, order):
+    """Returns the runs of two consumers with a backlog in 30 seconds. The second has a limit of its own too, and each of its
+    runs takes a second."""
+    uses = {1: [API], 2: [API, ANNA][::order]}
+    rates, slots, ends = {API: shared.rate, ANNA: own.rate}, {API: 0.0, ANNA: 0.0}, {API: [], ANNA: []}
+    free = {API: shared.free, ANNA: own.free}
+    turns = dict.fromkeys(rates, Turns.parse("[]"))
+    runs = {1: 0, 2: 0}
+    for step in range(6_000):
+        now, consumer = NOW + step / 200, 1 + step % 2
+        counters = {
+            use.counter: Counter(
+                rates[use],
+                free[use] - sum(end > now for end in ends[use][-20:]),
+                slots[use],
+                paces=True,
+                owed=turns[use].count_before(consumer, now),
+                is_contested=turns[use].is_contested(consumer, now),
+                is_shared=turns[use].count_others(consumer) > 0,
+            )
+            for use in uses[consumer]
+        }
+        found = allot([Demand(1, uses[consumer])], counters, now, pace_s=0.08, grace_s=0.0)
+        runs[consumer] += found.decided
+        for use in uses[consumer]:
+            if found.decided:
+                slots[use] = found.slots[use.counter]
+                ends[use].append(found.start_s + (1.0 if use == ANNA else 0.05))
+                turns[use] = Turns.parse(turns[use].encode_served(consumer, now))
+            elif use.counter in found.list_refusing():
+                turns[use] = Turns.parse(turns[use].encode_refused(consumer, now) or turns[use].text)
+    return runs
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize("own", [Counter(Rate(1, 1.0), math.inf, 0), Counter(None, 1, 0)], ids=["rate", "running"])
+@pytest.mark.parametrize("shared", [Counter(Rate(20, 1.0), math.inf, 0), Counter(None, 1, 0)], ids=["rate", "running"])
+def test_a_consumer_that_waits_for_its_own_limit_leaves_a_shared_one_to_others(shared, own, order):
+    runs = count_runs_beside_a_slow_consumer(shared, own, order)
+    assert runs[2] >= 25
+    assert runs[1] + runs[2] >= (540 if shared.rate else 450)
+
+
+@pytest.mark.parametrize(("is_shared", "start_s"), [(False, pytest.approx(NOW + 1.04, abs=0.001)), (True, None)])
+def test_a_shared_rate_is_not_moved_ahead_to_the_slot_of_a_slower_limit(is_shared, start_s):
+    counters = {
+        API.counter: Counter(Rate(20, 1.0), math.inf, NOW, paces=True, is_shared=is_shared),
+        ANNA.counter: Counter(Rate(1, 1.0), math.inf, NOW, paces=True),
+    }
+    assert allot([Demand(1, [API, ANNA])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == start_s
+    assert allot([Demand(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).decided == 1

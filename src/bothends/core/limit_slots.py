@@ -32,6 +32,8 @@ class Counter(NamedTuple):
     """Slots that must be left for other consumers, whose turn comes first."""
     is_contested: bool = False
     """Whether another consumer may soon ask for it."""
+    is_shared: bool = False
+    """Whether another consumer has asked for it at all."""
 
     def find_next_slot(self, now_s: float) -> float:
         """A latest slot further ahead than possible was given out before the clock was set back, and is forgotten."""
@@ -97,14 +99,14 @@ def allot(
         ready = {use: counters[use.counter].find_ready_time(now_s) for use in uses}
         pacing = {use: at_s for use, at_s in ready.items() if counters[use.counter].paces}
         paced_s = max(pacing.values(), default=now_s)
-        latest_s = now_s + pace_s if found.start_s is None else found.start_s
+        latest_s = _find_latest_start(uses, counters, now_s, pace_s) if found.start_s is None else found.start_s
         allowed_s = max(min(paced_s, latest_s), now_s + grace_s) if found.start_s is None else found.start_s
         late = [use for use, at_s in ready.items() if at_s > allowed_s and use not in pacing]
-        # The line of one value is better than a line that all values share.
-        if (refusing := waiting.get(key) or max(late, key=lambda use: bool(use.digest), default=None)) is not None:
-            found.refused[number] = waiting[key] = refusing
+        if key in waiting or late:
+            found.refused[number] = waiting[key] = waiting.get(key) or _choose_obstacle(late, counters, now_s, allowed_s)
         elif paced_s > latest_s:
-            found.paced_by = max(pacing, key=pacing.__getitem__), paced_s
+            stopping = [use for use, at_s in pacing.items() if at_s > latest_s]
+            found.paced_by = _choose_obstacle(stopping, counters, now_s, latest_s), paced_s
             break
         else:
             if found.start_s is None:
@@ -116,6 +118,26 @@ def allot(
                 counters[use.counter] = counter._replace(slot_at=found.slots[use.counter])
         found.decided = number + 1
     return found
+
+
+def _find_latest_start(uses: Sequence[Use], counters: Mapping[str, Counter], now_s: float, pace_s: float) -> float:
+    """A run that begins after the next slot of a rate forfeits all slots in between, which other consumers could have used."""
+    shared = [counter for use in uses if (counter := counters[use.counter]).is_shared and counter.rate is not None]
+    return min([now_s + pace_s, *(counter.find_next_slot(now_s) for counter in shared)])
+
+
+def _choose_obstacle(uses: Sequence[Use], counters: Mapping[str, Counter], now_s: float, until_s: float) -> Use:
+    """Returns the limit to wait for, of those that allow no run until then. Others will leave a slot of it, so it should be
+    the one that is ready last, and not one at which it is merely another consumer's turn."""
+
+    def rank(use: Use) -> tuple[bool, bool, float, bool]:
+        counter = counters[use.counter]
+        is_full = counter.free <= 0
+        slot_s = counter._replace(free=math.inf, owed=0).find_ready_time(now_s)
+        # The line of one value is better than a line that all values share.
+        return bool(use.digest), is_full and not counter.is_contested, max(slot_s, until_s), is_full
+
+    return uses[0] if len(uses) == 1 else max(uses, key=rank)
 
 
 def _gather(counters: Sequence[Counter], now_s: float, wanted: int) -> float:

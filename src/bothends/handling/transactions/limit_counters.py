@@ -167,6 +167,7 @@ class LimitCounters:
                 paces=use.limit in self.pacing,
                 owed=slots.turns[use.counter].count_before(config.number, slots.now_s),
                 is_contested=slots.turns[use.counter].is_contested(config.number, slots.now_s),
+                is_shared=slots.turns[use.counter].count_others(config.number) > 0,
             )
             for use in uses
         }

@@ -29,7 +29,7 @@ _PATIENCE_S = 5.0
 """Seconds for which a thread waits for a limit that paces."""
 _MARKED_S = 0.2
 """Longest pause while a start marker is open."""
-_PAUSE_MAX_S = 0.1
+_PAUSE_MIN_S, _PAUSE_MAX_S = 0.001, 0.1
 _REMEMBERED_MAX = 10_000
 
 
@@ -121,7 +121,10 @@ class LimitGate(Gate):
                 allotment.decided += 1
             if allotment.decided:
                 return taken
-            yield from self._pause_until(config, clock() + max(0.0, wait_s - ahead_s) + POLL_S * (0.2 + config.random()))
+            pause_s = max(0.0, wait_s - ahead_s) + POLL_S * (0.2 + config.random())
+            if ready_s < math.inf:
+                pause_s = min(pause_s, max(wait_s, 0.0) + _PAUSE_MIN_S)
+            yield from self._pause_until(config, clock() + pause_s)
 
     # After the start marker
 
