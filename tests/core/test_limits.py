@@ -165,3 +165,19 @@ def test_a_shared_rate_is_not_moved_ahead_to_the_slot_of_a_slower_limit(is_share
     }
     assert allot([Demand(1, [API, ANNA])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == start_s
     assert allot([Demand(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).decided == 1
+
+
+def test_a_consumer_that_was_served_before_the_clock_was_set_back_gets_its_turn():
+    turns = Turns.parse(Turns.parse("[]").encode_served(1, NOW + 86_400))
+    turns = Turns.parse(turns.encode_served(2, NOW))
+    for consumer in (1, 2):
+        turns = Turns.parse(turns.encode_refused(consumer, NOW))
+    assert (turns.count_before(1, NOW), turns.count_before(2, NOW)) == (0, 1)
+
+
+def test_a_counter_forgets_the_consumers_that_have_not_asked_for_longest():
+    turns = Turns.parse("[]")
+    for consumer in range(1, 251):
+        turns = Turns.parse(turns.encode_served(consumer, NOW + consumer))
+        turns = Turns.parse(turns.encode_refused(0, NOW + consumer))
+    assert set(turns.by_consumer) == {0, *range(52, 251)}

@@ -86,7 +86,7 @@ def _measure_standstill(
     for counter, age_s in old.items():
         unused_s = min(age_s, now_s - latest[counter] - spacing_s)
         round_s = spacing_s + turns[counter].count_others(number) * (spacing_s + timeout_s)
-        unserved_s = min(age_s, now_s - turns[counter].find_served_s(number)) - round_s
+        unserved_s = min(age_s, now_s - turns[counter].find_served_s(number, now_s)) - round_s
         overdue_s = max(overdue_s, unused_s, unserved_s)
     return rounded(overdue_s) if overdue_s > patience_s else None
 

@@ -15,10 +15,12 @@ __all__ = ["WAIT_LAPSES_S", "Turns"]
 
 WAIT_LAPSES_S = 1.5
 _RENEW_S = 0.5
+_CONSUMERS_MAX = 200
+"""Beyond these, the one that has not asked for longest is forgotten. It is first when it comes again."""
 
 
 class _Turn(NamedTuple):
-    """One consumer's latest slot and refusal, in Unix seconds."""
+    """When one consumer was last given a slot, and last refused one, in Unix seconds."""
 
     served_s: float = 0.0
     refused_s: float = 0.0
@@ -38,17 +40,19 @@ class Turns(NamedTuple):
     def parse(cls, text: str) -> Turns:
         return cls(text, {consumer: _Turn(*turn) for consumer, *turn in json.loads(text)})
 
-    def find_served_s(self, consumer: int) -> float:
-        return self._get(consumer).served_s
+    def find_served_s(self, consumer: int, now_s: float) -> float:
+        """A time in the future is from before the clock was set back, and is forgotten."""
+        served_s = self._get(consumer).served_s
+        return served_s if served_s < now_s + WAIT_LAPSES_S else 0.0
 
     def count_others(self, consumer: int) -> int:
         return len(self.by_consumer) - (consumer in self.by_consumer)
 
     def count_before(self, consumer: int, now_s: float) -> int:
         """Returns for how many others the consumer must leave a slot."""
-        own = self.find_served_s(consumer), consumer
+        own = self.find_served_s(consumer, now_s), consumer
         return sum(
-            turn.waits and turn.was_refused_within(WAIT_LAPSES_S, now_s) and (turn.served_s, other) < own
+            turn.waits and turn.was_refused_within(WAIT_LAPSES_S, now_s) and (self.find_served_s(other, now_s), other) < own
             for other, turn in self.by_consumer.items()
         )
 
@@ -58,8 +62,8 @@ class Turns(NamedTuple):
             other != consumer and turn.was_refused_within(WAIT_LAPSES_S, now_s) for other, turn in self.by_consumer.items()
         )
 
-    def encode_served(self, consumer: int, slot_s: float) -> str:
-        return self._encode(consumer, self._get(consumer)._replace(served_s=slot_s, waits=False))
+    def encode_served(self, consumer: int, now_s: float) -> str:
+        return self._encode(consumer, self._get(consumer)._replace(served_s=now_s, waits=False))
 
     def encode_refused(self, consumer: int, now_s: float) -> str | None:
         """Returns None if nothing need be stored: it is known, or no other consumer uses the counter."""
@@ -72,4 +76,5 @@ class Turns(NamedTuple):
         return self.by_consumer.get(consumer, _Turn())
 
     def _encode(self, consumer: int, turn: _Turn) -> str:
-        return json.dumps([[number, *one] for number, one in {**self.by_consumer, consumer: turn}.items()])
+        others = [[number, *one] for number, one in self.by_consumer.items() if number != consumer]
+        return json.dumps([*others, [consumer, *turn]][-_CONSUMERS_MAX:])

@@ -101,7 +101,7 @@ class LimitCounters:
                     name: (
                         at_s,
                         at_s + keep_s + (0.0 if (rate := counters[name].rate) is None else rate.spacing_s),
-                        slots.turns[name].encode_served(config.number, at_s),
+                        slots.turns[name].encode_served(config.number, slots.now_s),
                     )
                     for name, at_s in allotment.slots.items()
                 }
