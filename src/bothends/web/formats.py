@@ -190,7 +190,7 @@ def behind(consumer: Mapping[str, Any]) -> bool:
 
 
 def by_hour(hours: Sequence[Mapping[str, int]]) -> list[int]:
-    """Returns how many messages were handled in each of the last 24 hours, the oldest first."""
+    """Returns how many messages were handled, parked or dead in each of the last 24 hours, the oldest first."""
     handled = {hour["hour"]: hour["handled"] for hour in hours}
     now = int(datetime.now(UTC).timestamp() // 3600)
     return [handled.get(hour, 0) for hour in range(now - 23, now + 1)]
