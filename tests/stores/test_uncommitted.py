@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 
 import pytest
 from sqlalchemy import Engine, create_engine
@@ -56,6 +57,21 @@ def test_an_uncommitted_event_is_logged_if_its_session_is_never_closed(
     service.outbox.add_many(Session(engine), [({}, {"type": TYPE})])
     gc.collect()
     assert warnings() == 1
+
+
+@pytest.mark.parametrize(("call", "effect"), [("set", "the timer is not set or moved"), ("cancel", "the timer still fires")])
+def test_the_log_says_what_becomes_of_an_uncommitted_timer(
+    engine: Engine, service: Service, caplog: pytest.LogCaptureFixture, call: str, effect: str
+) -> None:
+    caplog.set_level("WARNING", "bothends")
+    with Session(engine) as session:
+        if call == "set":
+            service.timers.set(session, {}, type=TYPE, name="remind", after=timedelta(days=1))
+        else:
+            service.timers.cancel(session, "remind")
+    [line] = [line for line in caplog.messages if f"type=timers.{call}" in line]
+    assert effect in line
+    assert f"call timers.{call} before session.commit()" in line
 
 
 def test_releasing_a_savepoint_is_no_commit(engine: Engine, service: Service, warnings: Warnings) -> None:

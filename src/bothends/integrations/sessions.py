@@ -24,6 +24,7 @@ from bothends.telemetry import logs
 __all__ = ["expect", "watch"]
 
 _KEY = "bothends.outbox"
+_TIMER_EFFECTS = {"timers.set": "the timer is not set or moved", "timers.cancel": "the timer still fires"}
 _log = logs.get("outbox")
 
 
@@ -38,11 +39,15 @@ class _Watched:
 
 
 def _warn_uncommitted(type: str) -> None:
+    if type in _TIMER_EFFECTS:
+        call, lost, effect = type, "call", _TIMER_EFFECTS[type]
+    else:
+        call, lost, effect = "outbox.add", "event", "the event is not published"
     _log.warning(
         "event_not_committed",
         type=type,
-        effect="its session ended without a commit, so the event is not published",
-        do="call outbox.add before session.commit(); to drop the event on purpose, call session.rollback()",
+        effect=f"its session ended without a commit, so {effect}",
+        do=f"call {call} before session.commit(); to drop the {lost} on purpose, call session.rollback()",
     )
 
 
