@@ -40,6 +40,14 @@ def test_a_wrong_limit_is_refused_by_its_name(given):
         Limit("api", **given)
 
 
+def test_an_asynchronous_by_is_refused_before_it_kills_every_message():
+    async def find_tenant(event):
+        return event.tenant
+
+    with pytest.raises(ConfigError, match=r"^limit api: by= is never awaited"):
+        Limit("api", rate="1/s", by=find_tenant)
+
+
 def test_values_are_the_same_in_every_process_and_odd_ones_are_not_shown():
     plan = enum.Enum("Plan", {"FREE": 7})
     assert {text_of_value(value) for value in (7, "7", plan.FREE)} == {"7"}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import inspect
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import KW_ONLY, dataclass
@@ -111,7 +112,8 @@ class Limit:
             number, a UUID, a date, an enum's member or None; with any other, or if the function raises, the message is dead.
 
     Raises:
-        ConfigError: For a wrong name, rate or number, and if neither ``rate`` nor ``running`` is given.
+        ConfigError: For a wrong name, rate or number, an ``async def`` as ``by``, and if neither ``rate`` nor ``running``
+            is given.
     """
 
     name: str
@@ -131,6 +133,8 @@ class Limit:
             raise ConfigError(f"limit {name}: {error}") from None
         if not (by is None or callable(by) or (isinstance(by, str) and by.isidentifier())):
             raise ConfigError(f"limit {name}: by={by!r:.60} is no field's name; give one, or a function of the event")
+        if inspect.iscoroutinefunction(by):
+            raise ConfigError(f"limit {name}: by= is never awaited; give a field's name, or a function that is not `async def`")
 
 
 class Use(NamedTuple):
