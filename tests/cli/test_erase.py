@@ -246,7 +246,9 @@ def test_an_unread_event_is_found_however_far_its_consumer_is_behind(shop):
 def test_a_letter_that_was_given_up_is_not_said_to_be_handled(shop):
     letter = shop.shelf.letter(consumer="shop.mail")
     shop.erase("k1", "--unhandled")
-    assert f"Dead letter {letter} was closed" in shop.cli("dead", "show", str(letter))
+    shown = shop.cli("dead", "show", str(letter))
+    assert f"Dead letter {letter} was closed" in shown
+    assert "tombstone" not in shown
 
 
 # Relays and workers

@@ -131,7 +131,8 @@ def print_letter(
     _print_facts(letter, runbook)
     _print_runs(letter["history"])
     _print_section("on_dead", _describe_on_dead(letter["history"]))
-    _print_section("Body", _indented(letter["body"], is_cut=letter.get("body_cut", False)))
+    if not letter.get("erased"):
+        _print_section("Body", _indented(letter["body"], is_cut=letter.get("body_cut", False)))
     envelope = "ce_" if letter["message_id"] else None  # fields that could be decoded are printed above
     _print_section(
         "Headers",
