@@ -191,5 +191,5 @@ def _report(
     else:
         echo(said)
         if outcome is steering.NOT_SCHEDULED and event_id is not None:
-            note(copyable("`bothends trace ID` tells what became of an event", app_))
+            note(copyable("`bothends trace ID` tells what became of an event. For a timer's name, give --timer NAME", app_))
     raise typer.Exit(0 if outcome.is_done else 1)
