@@ -220,8 +220,10 @@ def test_within_once_only_an_answer_to_that_call_is_a_success(desk):
             ctx.once("charge", lambda key: shop.call(ctx.message.id, not_sent=True), result=str)
 
     shop = Shop(desk, handle, effects=True)
-    shop.deliver("a1", "z1")
-    shop.wait(30)
+    shop.deliver("a1")
+    for id in ("z1", "z2"):
+        shop.deliver(id)
+        shop.wait(30)
     assert (shop.dead(), desk.rows("state", "effects")) == ([], [("not_sent",)])
     shop.is_down = False
     shop.poisoned = {"a1"}
