@@ -17,9 +17,10 @@ from bothends.handling.transactions.gates import Gate
 from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
 from bothends.handling.transactions.line_waker import LineWaker
+from bothends.repairs.redrive import redrive
 from tests.worker.conftest import LEASE_S, Desk, go_on
-from tests.worker.test_limits import HOUR_S, after, limit, limited
-from tests.worker.test_on_dead import declare, kill, refuse, reports
+from tests.worker.test_limits import HOUR_S, after, limit, limited, of
+from tests.worker.test_on_dead import OPERATOR, declare, kill, refuse, repair, reports
 from tests.worker.test_suspects import Killed, Life, dead, dying
 from tests.worker.test_unavailable import Shop
 
@@ -162,3 +163,33 @@ def test_lock_conflicts_add_up_although_each_try_waits_for_a_slot(pg_store, monk
         for _ in range(2):
             after(desk, HOUR_S)
         assert desk.rows("message_id, attempts", "dead_letters") == [("a", 1)]
+
+
+@pytest.mark.parametrize(("broken", "run_s"), [("b", 0), ("d", 0), ("e", 10)])
+def test_a_value_that_cannot_be_read_amid_a_retried_key_takes_no_other_message_along(desk, broken, run_s):
+    unreadable = set()
+    clock_s = [0.0]
+
+    def read_tenant(event):
+        if event.amount in unreadable:
+            raise LookupError
+        return event.amount
+
+    def handler(event, ctx):
+        if (ctx.message.id, ctx.attempt) == ("a", 1):
+            raise ValueError
+        clock_s[0] += run_s if ctx.message.id == "b" else 0
+        desk.note(ctx)
+
+    limited(desk, limit(rate="1000/s", by=read_tenant), handler=handler, retry=Retry(first_s=1, then="hold"))
+    desk.config.batch_sizer.clock = lambda: clock_s[0]
+    desk.config.batch_sizer.transaction_s = 1.0
+    assert set(desk.deliver(*(of(desk, ord(id), id, "key") for id in "abcde"))) == {"parked"}
+    unreadable.add(ord(broken))
+    after(desk, 60)
+    earlier = "abcde".partition(broken)[0]
+    assert (desk.effects(), desk.rows("message_id", "dead_letters")) == (list(earlier), [(broken,)])
+    unreadable.clear()
+    repair(desk, redrive, OPERATOR)
+    after(desk, 60)
+    assert desk.effects() == list("abcde")

@@ -126,6 +126,8 @@ class KeyRetry(HandlerTransaction):
         fitting = self.config.batch_sizer.select_fitting(self._select_for_transaction(self._unsettled))
         part = yield from self._select_through_gates(fitting[:1] if fitting[0].waiting else fitting, list)
         passing = list(takewhile(lambda delivery: delivery.waiting is None, part))
+        if self._passage is not None:  # a gate may have found one broken, which may hold the key
+            passing = self._select_for_transaction(passing)
         for delivery in fitting[1:]:
             if not delivery.begun:
                 delivery.waiting = None  # it asks again when its turn comes
