@@ -160,8 +160,8 @@ class KeyRetry(HandlerTransaction):
                     yield from execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))
                 ):
                     runs.append(delivery)
-            elif not self._settle_if_not_runnable(delivery, settled):
-                break
+            elif not self._settle_if_not_runnable(delivery, settled) and len(part) > 1:
+                raise AssertionError("a message that blocks its key shares a transaction, whose others would count as handled")
         left = yield from self.calls.call_all(runs, settled, self._record_success, self._passage)
         if left and self.config.consumer.inbox:
             yield from self.calls.execute_afterwards(
