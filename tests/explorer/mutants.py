@@ -180,7 +180,11 @@ def _not_taken_back(plain: Any) -> Any:
 
 
 def _next_of_the_tail(plain: Any) -> Any:
-    return lambda self: [self._unsettled[-1]]
+    def select(self: Any) -> Any:
+        yield from ()
+        return [self._unsettled[-1]]
+
+    return select
 
 
 def _goes_on_behind_a_failure(plain: Any) -> Any:
