@@ -282,6 +282,16 @@ def test_a_url_with_a_wrong_option_is_refused(url: str) -> None:
         RedisBroker(url)
 
 
+@pytest.mark.parametrize("options", ["protocol=3", "decode_responses=True", "legacy_responses=false&protocol=3"])
+def test_a_url_that_is_shared_with_the_application_may_ask_for_another_form_of_answers(server, tmp_path, options):
+    with closing(open_broker(f"{server.url}/0?{options}")) as ungrouped:
+        ungrouped.create_topic("t", 1)
+        broker = ungrouped.grouped(open_store(f"sqlite:///{tmp_path}/shop.db"))
+        publish(broker, numbered("t", 0, 3))
+        with closing(Reader(broker, "g", "t")) as reader:
+            assert values(reader.read(3)) == [b"0", b"1", b"2"]
+
+
 def test_topics_keep_the_retention_that_they_were_made_with(server: Server) -> None:
     open_broker(f"{server.url}/?retention_days=0").create_topic("endless", 1)
     assert open_broker(server.url).window("endless").keep_s is None

@@ -23,6 +23,9 @@ from bothends.errors import ConfigError
 
 __all__ = ["RedisBroker", "RedisRecords"]
 
+_FORM_OF_ANSWERS = {"protocol", "decode_responses", "legacy_responses"}
+"""Options of redis-py that a URL may have for the application's own client. Ours reads raw answers of protocol 2."""
+
 
 class RedisBroker(RecordsBroker):
     """Implements ``contract.Broker`` for Redis. The module's text describes the URL."""
@@ -30,7 +33,7 @@ class RedisBroker(RecordsBroker):
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
         address, _, query = url.partition("?")
-        given = dict(parse_qsl(query)) | options
+        given = {name: value for name, value in (dict(parse_qsl(query)) | options).items() if name not in _FORM_OF_ANSWERS}
         self._keep_s, persistence = keep_s_of(given, url), given.pop("persistence", "checked")
         if persistence not in ("checked", "unchecked"):
             raise ConfigError(f"{mask(url)}: persistence is checked or unchecked")
