@@ -6,8 +6,9 @@ from dataclasses import dataclass
 import pytest
 
 from bothends import ConfigError, ReplyTimeout, Service, command
+from bothends.cli.commands import build
 from bothends.cli.output import copyable
-from bothends.core.command_texts import code_apart, what_and_fix
+from bothends.core.command_texts import Command, code_apart, rewritten, what_and_fix
 from bothends.repairs.redrive import decision
 from bothends.testing import Harness
 from bothends.web.formats import sentence
@@ -19,6 +20,13 @@ ODD = ["a b", "it's", "$(true); `true`", "-x", "300 s", "a=b"]
 @dataclass
 class Quote:
     sku: str
+
+
+def test_each_verb_is_known_in_a_text():
+    cli = build()
+    verbs = {one.callback.__name__ for one in cli.registered_commands} | {one.name for one in cli.registered_groups}
+    unknown = {verb for verb in verbs if rewritten(f"`bothends {verb}`", lambda _: Command("found", ())) != "found"}
+    assert unknown == {"init", "demo"}, "these make projects of their own; add any other to _VERBS in core/command_texts.py"
 
 
 def test_the_command_for_a_request_without_a_reply_has_its_id_as_one_argument():
