@@ -14,7 +14,7 @@ from collections.abc import Container, Sequence
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
-from bothends.errors import StoreUnavailable, Undecodable
+from bothends.errors import Undecodable
 from bothends.events import queue_of
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
@@ -80,7 +80,7 @@ class Batch(HandlerTransaction):
             yield Control.ROLLBACK
             yield from self.marker.delete()
             raise
-        except StoreUnavailable:
+        except Exception:  # on SQLite the connection stays open, and the next try goes on with it
             yield Control.ROLLBACK
             raise
 
@@ -127,6 +127,7 @@ class Batch(HandlerTransaction):
         return [delivery for delivery in runs if delivery not in found]
 
     def _write_and_commit(self, part: Sequence[Delivery], writes: PendingWrites, transaction: str | None) -> Commands[None]:
+        writes.check_outcomes(part)
         yield from self.calls.execute_afterwards(writes.write(self.config))
         yield from self._check_and_commit(transaction, last=self._is_last_of_start_marker(part))
         for delivery, outcome in writes.outcomes:
@@ -144,12 +145,13 @@ class Batch(HandlerTransaction):
         unrun = set(map(id, left))
         ran = {id(delivery) for delivery, outcome in writes.outcomes if outcome is Outcome.PROCESSED}
         begin = next(index for index, delivery in enumerate(part) if id(delivery) in unrun)
-        gone = {id(delivery) for delivery in part[begin:]} - ran
+        writes.given_back = [delivery for delivery in part[begin:] if id(delivery) not in ran]
+        gone = set(map(id, writes.given_back))
         writes.outcomes = [row for row in writes.outcomes if id(row[0]) not in gone]
         writes.blocks = [row for row in writes.blocks if id(row[0]) not in gone]
         writes.stored = [row for row in writes.stored if id(row[0]) not in gone]
         writes.lines = [row for row in writes.lines if id(row[0]) not in gone]
-        names = fresh - {delivery.name for delivery in part if id(delivery) not in gone}
+        names = [name for name, owner in _find_inbox_row_owners(part).items() if name in fresh and id(owner) in gone]
         if names and self.config.consumer.inbox:
             yield from self.inbox.take_out(self.config.number, sorted(names))
         self._is_out_of_time = True
@@ -162,10 +164,7 @@ class Batch(HandlerTransaction):
         """Begins the transaction and adds the inbox rows. Returns the transaction's id (None if there are only duplicates),
         the names of new messages, and the keys that wait. Adds the outcomes of duplicates to ``writes``."""
         config = self.config
-        first: dict[tuple[str, str], Delivery] = {}
-        for delivery in part:
-            if delivery.message is not None and delivery.decoded is not DecodeResult.IGNORE:
-                first.setdefault(delivery.name, delivery)
+        first = _find_inbox_row_owners(part)
         entries = [Entry(*name, d.hash) for name, d in first.items()] if config.consumer.inbox else []
         timeout_ms = self._choose_lock_timeout_ms(part)
         admitted = yield from begin_with(
@@ -348,3 +347,12 @@ class Batch(HandlerTransaction):
             elif (yield from execute_bookkeeping(self._settle_out_of_sequence([delivery], writes))):
                 raise Contended(Superseded("the key was freed in this moment"))
         yield from self._write_and_commit([delivery], writes, transaction)
+
+
+def _find_inbox_row_owners(part: Sequence[Delivery]) -> dict[Name, Delivery]:
+    """Returns for each name the message that its inbox row stands for: the first one that is not ignored."""
+    owners: dict[Name, Delivery] = {}
+    for delivery in part:
+        if delivery.message is not None and delivery.decoded is not DecodeResult.IGNORE:
+            owners.setdefault(delivery.name, delivery)
+    return owners

@@ -14,7 +14,6 @@ from itertools import takewhile
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import InboxState, KeyState, Outcome
-from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
@@ -93,7 +92,7 @@ class KeyRetry(HandlerTransaction):
             yield from self.marker.delete()
             yield from self.inbox.give_up(self.config.number, self.lease)
             raise
-        except StoreUnavailable:
+        except Exception:  # on SQLite the connection stays open, and the next try goes on with it
             yield Control.ROLLBACK
             raise
 
@@ -126,8 +125,6 @@ class KeyRetry(HandlerTransaction):
         fitting = self.config.batch_sizer.select_fitting(self._select_for_transaction(self._unsettled))
         part = yield from self._select_through_gates(fitting[:1] if fitting[0].waiting else fitting, list)
         passing = list(takewhile(lambda delivery: delivery.waiting is None, part))
-        if self._passage is not None:  # a gate may have found one broken, which may hold the key
-            passing = self._select_for_transaction(passing)
         for delivery in fitting[1:]:
             if not delivery.begun:
                 delivery.waiting = None  # it asks again when its turn comes
@@ -148,21 +145,21 @@ class KeyRetry(HandlerTransaction):
 
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE
+        # One that must not run may block the key, so it is settled alone. A gate may have found that only now.
+        part = list(takewhile(lambda delivery: delivery.is_runnable, part)) or part[:1]
         settled = _KeyWrites()
         transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked(part))
         runs: list[Delivery] = []
         for delivery in part:
             if delivery not in taken:
                 yield from execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, settled))
-                continue
-            if delivery.is_runnable:
-                if delivery.sequence is None or (
-                    yield from execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))
-                ):
-                    runs.append(delivery)
-            elif not self._settle_if_not_runnable(delivery, settled) and len(part) > 1:
-                raise AssertionError("a message that blocks its key shares a transaction, whose others would count as handled")
-        left = yield from self.calls.call_all(runs, settled, self._record_success, self._passage)
+            elif not delivery.is_runnable:
+                self._settle_unrunnable(delivery, settled)
+            elif delivery.sequence is None or (
+                yield from execute_bookkeeping(self._settle_unless_in_sequence(delivery, settled))
+            ):
+                runs.append(delivery)
+        left = settled.given_back = yield from self.calls.call_all(runs, settled, self._record_success, self._passage)
         if left and self.config.consumer.inbox:
             yield from self.calls.execute_afterwards(
                 self.inbox.put_back(self.config.number, [delivery.name for delivery in left])
@@ -238,21 +235,21 @@ class KeyRetry(HandlerTransaction):
         settled.redriven += _list_redriven_dead_letters(delivery)
         settled.outcomes.append((delivery, Outcome.DUPLICATE))
 
-    def _settle_if_not_runnable(self, delivery: Delivery, settled: _KeyWrites) -> bool:
-        """Settles a message that must not run. Returns False if the messages behind it have to wait."""
+    def _settle_unrunnable(self, delivery: Delivery, settled: _KeyWrites) -> None:
+        """Settles a message that must not run. Sets the key's state if the messages behind it have to wait."""
         if delivery.waiting is not None:
-            return self._postpone_in_line(delivery, delivery.waiting, settled)
-        if delivery.decoded is DecodeResult.IGNORE and delivery.failure is None:
+            self._postpone_in_line(delivery, delivery.waiting, settled)
+        elif delivery.decoded is DecodeResult.IGNORE and delivery.failure is None:
             settled.outcomes.append((delivery, Outcome.IGNORED))
             settled.removed.append(_get_parked_position(delivery))
             settled.redriven += _list_redriven_dead_letters(delivery)
-            return True
-        if delivery.decoded is DecodeResult.NEWER and delivery.failure is None:
-            return self._postpone_newer_version(delivery, settled)
-        if delivery.decoded is DecodeResult.BROKEN:
-            return self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
-        assert delivery.failure is not None
-        return self._record_failure(delivery, delivery.failure, settled)
+        elif delivery.decoded is DecodeResult.NEWER and delivery.failure is None:
+            self._postpone_newer_version(delivery, settled)
+        elif delivery.decoded is DecodeResult.BROKEN:
+            self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
+        else:
+            assert delivery.failure is not None
+            self._record_failure(delivery, delivery.failure, settled)
 
     def _record_success(self, deliveries: Sequence[Delivery], settled: _KeyWrites) -> None:
         super()._record_success(deliveries, settled)
@@ -260,7 +257,7 @@ class KeyRetry(HandlerTransaction):
             settled.removed.append(_get_parked_position(delivery))
             settled.redriven += _list_redriven_dead_letters(delivery)
 
-    def _postpone_in_line(self, delivery: Delivery, waiting: Waiting, settled: _KeyWrites) -> bool:
+    def _postpone_in_line(self, delivery: Delivery, waiting: Waiting, settled: _KeyWrites) -> None:
         assert delivery.stored is not None
         error = waiting.error or delivery.stored.error
         stored = delivery.to_stored(reason=KeyState.WAITING.value, error=error, fingerprint="")
@@ -268,38 +265,36 @@ class KeyRetry(HandlerTransaction):
         settled.state = KeyState.WAITING
         settled.waiting = waiting
         settled.outcomes.append((delivery, Outcome.PARKED))
-        return False
 
-    def _postpone_newer_version(self, delivery: Delivery, settled: _KeyWrites) -> bool:
+    def _postpone_newer_version(self, delivery: Delivery, settled: _KeyWrites) -> None:
         stored = delivery.stored
         assert stored is not None
         patience_s = self.config.consumer.schema_patience.total_seconds()
         if stored.parked_s >= patience_s:
-            return self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
+            self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
+            return
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         settled.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
         settled.state = KeyState.SCHEMA
         settled.delay_s = patience_s - stored.parked_s
         settled.outcomes.append((delivery, Outcome.PARKED))
-        return False
 
-    def _record_failure(self, delivery: Delivery, failure: Failure, settled: _KeyWrites) -> bool:
+    def _record_failure(self, delivery: Delivery, failure: Failure, settled: _KeyWrites) -> None:
         why = {"reason": failure.reason, "error": failure.error, "fingerprint": failure.fingerprint}
         if failure.fate == "retry":
             settled.postponed = delivery.to_stored(**why)
             settled.state = KeyState.RETRYING
             settled.delay_s = failure.delay_s
             settled.outcomes.append((delivery, Outcome.PARKED))
-            return False
+            return
         self._park_or_dead_letter(delivery, Outcome.DEAD, settled, **why)
         settled.removed.append(_get_parked_position(delivery))
         if failure.hold and delivery.queue.keyed:
             settled.state = KeyState.HELD
-            return False
-        return True
 
     def _write_and_commit(self, part: Sequence[Delivery], settled: _KeyWrites, transaction: str | None) -> Commands[None]:
         """Updates the key's row, then commits."""
+        settled.check_outcomes(part)
         yield from self.calls.execute_afterwards(settled.write(self.config))
         freed = yield from self.calls.execute_afterwards(self._update_key_state(settled))
         yield from self._check_and_commit(transaction, last=True)

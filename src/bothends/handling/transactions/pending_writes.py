@@ -41,6 +41,8 @@ class PendingWrites:
     rows_added: list[OutboxRow] = field(default_factory=list)
     lines: list[tuple[Delivery, str]] = field(default_factory=list)
     """Parked messages whose keys join a line."""
+    given_back: Sequence[Delivery] = ()
+    """Messages that are left for a later transaction. What this one has written for them in the inbox is undone."""
 
     def set_aside(self, delivery: Delivery, misplaced: OutOfSequence) -> None:
         """Ignores, parks or dead-letters a message whose version is out of sequence."""
@@ -49,6 +51,13 @@ class PendingWrites:
             self.stored.append((delivery, misplaced.outcome is Outcome.DEAD, misplaced.stored))
             if misplaced.outcome is Outcome.PARKED:
                 self.blocks.append((delivery, BlockedKey(misplaced.stored.queue, KeyState.GAP.value, misplaced.wait_s)))
+
+    def check_outcomes(self, part: Sequence[Delivery]) -> None:
+        """Raises AssertionError unless each message has exactly one outcome, or is given back. COMMIT would store the inbox
+        row of any other, which would then count as handled."""
+        accounted = dict(self.outcomes)
+        if len(self.outcomes) + len(self.given_back) != len(part) or set(part).difference(accounted, self.given_back):
+            raise AssertionError("not every message of a transaction has exactly one outcome, so it is not committed")
 
     def write(self, config: ConsumerConfig) -> Steps[None]:
         inbox = config.store.inbox
