@@ -3,18 +3,29 @@
 from __future__ import annotations
 
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import pytest
 
-from bothends import Retry
+from bothends import Retry, event
 from bothends.codecs.resent import Resent, encode
 from bothends.errors import Undecodable
 from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.delivery import DecodeResult
 from bothends.handling.transactions.gates import Gate
 from bothends.handling.transactions.key_retry import KeyRetry
-from tests.worker.test_transaction_time import timed
+from bothends.handling.transactions.limit_gate import limit_gates
+from tests.worker.conftest import TOPIC
+from tests.worker.test_limits import limit
+from tests.worker.test_transaction_time import Clock, timed
+
+
+@event("order.cancelled", key="order", topic=TOPIC)
+@dataclass(frozen=True)
+class Cancelled:
+    order: str
+
 
 IGNORED_COPIES = {
     "no handler": {"type": "order.viewed"},
@@ -31,6 +42,32 @@ def test_a_message_without_time_left_is_not_lost_behind_an_ignored_one_with_its_
     assert desk.deliver(*records) == ["processed", "ignored", "open"]
     assert desk.deliver(late) == ["processed"]
     assert desk.effects() == ["1", "2"]
+
+
+def test_a_dead_letter_that_a_later_message_of_its_key_has_passed_is_not_given_back(desk):
+    """One call has "1" and "4", and leaves no time for "2". Whoever reads "3" again finds nothing wrong with it."""
+    clock = Clock()
+    errors = {"c": LookupError(), "d": LookupError()}
+
+    def read_tenant(event):
+        if event.order in errors:
+            raise errors.pop(event.order)
+        return event.order
+
+    def handler(events, ctx):
+        clock.now_s += 1.0
+        desk.note_all(ctx)
+
+    desk.declare_batch(handler, limit=limit(running=10, by=read_tenant))
+    desk.consumer.handle(Cancelled, batch=True)(handler)
+    desk._config = replace(desk.config, gates=limit_gates(desk.consumer), batch_sizer=BatchSizer(0.05, clock))
+    records = [desk.record("1", "a"), desk.record("2", "b", type="order.cancelled", version=1)]
+    records += [desk.record("3", "c"), desk.record("4", "c"), desk.record("5", "d")]
+    first_outcomes = desk.deliver(*records)
+    while "open" in desk.deliver(*records):
+        pass
+    assert (desk.effects(), desk.rows("message_id", "dead_letters")) == (["1", "4", "2", "5"], [("3",)])
+    assert first_outcomes == ["processed", "open", "dead", "processed", "open"]
 
 
 def park_behind_a_failure(desk, ids):

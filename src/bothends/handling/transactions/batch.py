@@ -10,7 +10,8 @@ runs in a call of its own, which shows the one to blame.
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
+from itertools import dropwhile
 
 from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
 from bothends.core.states import KeyState, Outcome
@@ -142,10 +143,7 @@ class Batch(HandlerTransaction):
     ) -> Commands[None]:
         """Ends a transaction that has used up its time. The messages in ``left``, and those after them, go back to the
         thread. Their inbox rows must be deleted before COMMIT, since they would say that the messages are done."""
-        unrun = set(map(id, left))
-        ran = {id(delivery) for delivery, outcome in writes.outcomes if outcome is Outcome.PROCESSED}
-        begin = next(index for index, delivery in enumerate(part) if id(delivery) in unrun)
-        writes.given_back = [delivery for delivery in part[begin:] if id(delivery) not in ran]
+        writes.given_back = _select_to_give_back(part, left, dict(writes.outcomes))
         gone = set(map(id, writes.given_back))
         writes.outcomes = [row for row in writes.outcomes if id(row[0]) not in gone]
         writes.blocks = [row for row in writes.blocks if id(row[0]) not in gone]
@@ -356,3 +354,19 @@ def _find_inbox_row_owners(part: Sequence[Delivery]) -> dict[Name, Delivery]:
         if delivery.message is not None and delivery.decoded is not DecodeResult.IGNORE:
             owners.setdefault(delivery.name, delivery)
     return owners
+
+
+def _select_to_give_back(
+    part: Sequence[Delivery], left: Sequence[Delivery], outcomes: Mapping[Delivery, Outcome]
+) -> list[Delivery]:
+    """Returns the messages from the first one of ``left`` on that have not run. A batch handler may have run later ones. A dead
+    letter that one of these has passed stays dead: its next reader might find nothing wrong, and run it after its successor."""
+    unrun = set(left)
+    rest = list(dropwhile(lambda delivery: delivery not in unrun, part))
+    last_runs = {d.ordering_key: index for index, d in enumerate(rest) if outcomes.get(d) is Outcome.PROCESSED}
+    return [
+        delivery
+        for index, delivery in enumerate(rest)
+        if outcomes.get(delivery) is not Outcome.PROCESSED
+        and not (outcomes.get(delivery) is Outcome.DEAD and index < last_runs.get(delivery.ordering_key, -1))
+    ]
