@@ -96,8 +96,9 @@ def held(admin: AdminSteps, count_max: int) -> Steps[list[Held]]:
 def delayed(admin: AdminSteps) -> Steps[tuple[int, int]]:
     """Counts the delayed events that are due, and those that are not."""
     due = yield from counted(admin, "{s}.delayed where deliver_at <= {now} order by deliver_at")
-    later = yield from counted(admin, f"{{s}}.delayed where deliver_at > {{now}} and {NOT_WITHDRAWN} order by deliver_at")
-    return due, later
+    # Withdrawn events come last. With both ends in one condition, PostgreSQL may expect few rows, and read all to sort them.
+    soonest = "(select deliver_at from {s}.delayed where deliver_at > {now} order by deliver_at limit :cap) soonest"
+    return due, (yield from counted(admin, f"{soonest} where {NOT_WITHDRAWN}"))
 
 
 def recent_progress(admin: AdminSteps, rows_max: int) -> Steps[list[tuple[float, int]]]:
