@@ -13,7 +13,9 @@ from bothends import ConfigError, Limit, Retry, Service, event
 from bothends.admin import status
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import Room
-from bothends.core.limits import Bounds
+from bothends.core.limits import Bounds, Use
+from bothends.handling.transactions.batch_sizer import BatchSizer
+from bothends.handling.transactions.limit_counters import LimitCounters
 from bothends.handling.transactions.limit_gate import LimitGate, limit_gates
 from bothends.handling.transactions.line_waker import LineWaker
 from bothends.service import check_receivers
@@ -110,6 +112,21 @@ def test_running_counts_the_runs_of_live_workers_and_ends_with_the_commit(desk, 
     assert desk.deliver(of(desk, 1, "a1")) == ["processed"]
     assert seen == ["parked", "processed", "a2"]
     assert desk.deliver(of(desk, 1, "a3")) == ["processed"]
+
+
+@pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+def test_a_slot_outlasts_its_workers_connections_by_half_a_lease(desk):
+    """A restart of the database ends the connections of all workers, and none of their runs."""
+    desk.declare(lambda event, ctx: None, limit=(one := limit(running=1)))
+    counters, inbox, now_s = LimitCounters(desk.consumer, may_pause=True), desk.store.inbox, 100.0
+    config = replace(desk.config, lease_s=10.0, batch_sizer=BatchSizer(clock=lambda: now_s))
+    line = Use(one.name).line
+    marker = desk.run(inbox.mark_start(config.number, "on another host", '[["shop","a"]]'))
+    desk.run(inbox.note_running(marker, [Use.of_line(line).counter]))
+    free = []
+    for now_s in (100.0, 104.9, 105.0):  # noqa: B007
+        free.append(desk.run(counters.find_room(config, [line]))[line].keys)
+    assert free == [0, 0, 1]
 
 
 def test_an_operators_numbers_count_at_once_and_old_counters_go(desk):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter as Tally
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from bothends.core.limit_slots import Allotment, Counter, Demand, allot
@@ -28,6 +29,8 @@ _WAKE_AHEAD_S, _GRACE_S = 0.04, 0.08
 _OVERRIDES_S = 1.0
 _SWEEP_S, _SWEEP_SLOTS = 60.0, 5_000
 """Old counters are removed after so many seconds or slots."""
+_RECONNECT_LEASES = 0.5
+"""The time of two heartbeats. For so long a worker without a connection still has its slots, since its runs may go on."""
 
 
 class Taken(NamedTuple):
@@ -55,6 +58,8 @@ class LimitCounters:
         self._rates: Mapping[str, Rate] = {}
         self._read_bounds_at = self._sweep_at = -math.inf
         self._unswept = 0
+        self._unconnected_since: Mapping[int, float] = {}
+        """For each start marker with slots whose worker had no connection at the last count, when that was first seen."""
 
     def refresh(self, config: ConsumerView) -> Steps[None]:
         """Reads the operators' numbers and removes old counters, if that is due."""
@@ -158,7 +163,9 @@ class LimitCounters:
     def _read_counters(self, config: ConsumerView, uses: Collection[Use], slots: Slots) -> Steps[dict[str, Counter]]:
         bounds = self._bounds
         has_running = any(bounds[use.limit].running for use in uses)
-        running = (yield from config.store.inbox.count_running()) if has_running else Tally[str]()
+        running = Tally[str]()
+        if has_running:
+            running = yield from config.store.inbox.count_running(partial(self._select_ended_markers, config))
         return {
             use.counter: Counter(
                 self._rates.get(use.limit),
@@ -171,6 +178,12 @@ class LimitCounters:
             )
             for use in uses
         }
+
+    def _select_ended_markers(self, config: ConsumerView, unconnected: set[int]) -> set[int]:
+        now_s, before = config.batch_sizer.clock(), self._unconnected_since
+        since = self._unconnected_since = {marker: before.get(marker, now_s) for marker in unconnected}
+        patience_s = _RECONNECT_LEASES * config.lease_s if self._may_pause else 0.0
+        return {marker for marker, since_s in since.items() if now_s - since_s >= patience_s}
 
     def _read_bounds(self, config: ConsumerView) -> Steps[None]:
         now_s = config.batch_sizer.clock()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from bothends.core.limit_turns import Turns
@@ -113,16 +113,19 @@ class LimitSteps(LineSteps):
                 names=self._texts.values(list(turns)),
             )
 
-    def count_running(self) -> Steps[Counter[str]]:
-        """Alone, or inside after ``lock_counters``. Returns by counter how many slots the live workers have."""
+    def count_running(self, select_ended: Callable[[set[int]], set[int]] = set) -> Steps[Counter[str]]:
+        """Alone, or inside after ``lock_counters``. Returns by counter how many slots the live workers have.
+
+        ``select_ended`` gets the start markers whose worker has no connection now, and returns those that no longer count."""
         found = yield self._texts.sql(
-            f"select r.worker, r.slots, {self._connected} from {{s}}.runs r where r.slots is not null and not r.voided"
+            f"select r.id, r.worker, r.slots, {self._connected} from {{s}}.runs r where r.slots is not null and not r.voided"
         )
-        here = {name: lives(name) for name in {row[0] for row in found.rows}}
+        here = {name: lives(name) for name in {row[1] for row in found.rows}}
+        ended = select_ended({id for id, _, _, connected in found.rows if connected is not None and not connected})
         return Counter(
             counter
-            for worker, slots, connected in found.rows
-            if here[worker] is not False and (connected is None or connected)
+            for id, worker, slots, _ in found.rows
+            if here[worker] is not False and id not in ended
             for counter in json.loads(slots)
         )
 
