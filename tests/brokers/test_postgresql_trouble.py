@@ -19,6 +19,8 @@ import pytest
 from bothends.admin.status import outbox_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
+from bothends.brokers.database import DatabaseRecords
+from bothends.brokers.log.memberships import _Heartbeats
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.relay import Relay, RelaySettings
@@ -195,6 +197,46 @@ def test_a_service_that_goes_back_together_with_its_broker_needs_no_repair(tmp_p
         add(url, 8, 20, body="{}")
         until(lambda: worker.poll() is not None or relay.poll() is not None or len(effects()) >= 17)
         assert (relay.poll(), worker.poll(), effects()) == (None, None, [*range(5), *range(8, 20)])
+
+
+def test_a_member_that_reads_the_shorter_log_before_it_hears_of_the_failover_goes_on(monkeypatch) -> None:
+    may_renew, renew, read = threading.Event(), _Heartbeats.round, DatabaseRecords.read
+
+    def renewing(*arguments):
+        assert may_renew.wait(HANG_S)
+        renew(*arguments)
+
+    def reading(*arguments):
+        try:
+            return read(*arguments)
+        except PositionLost:
+            may_renew.set()
+            raise
+
+    monkeypatch.setattr(_Heartbeats, "round", renewing)
+    monkeypatch.setattr(DatabaseRecords, "read", reading)
+    may_renew.set()
+    with servers() as folder, ExitStack() as stack:
+        primary = Server(15, folder, "primary")
+        primary.up()
+        sql(prepared(primary.url), "select pg_create_physical_replication_slot('standby', true)")
+        with closing(open_broker(primary.url)) as first:
+            first.create_topic("t", 1)
+            publish(first, numbered("t", 0, 2))
+        standby = primary.copy("standby")
+        hosts = ",".join(f"{server.address.host}:{server.address.port}" for server in (primary, standby))
+        url = f"postgresql://postgres@{hosts}/postgres"
+        broker = stack.enter_context(closing(open_broker(url))).grouped(open_store(url))
+        publish(broker, numbered("t", 2, 5))  # the standby is not running, and never gets these
+        reader = stack.enter_context(closing(Reader(broker, "g", "t")))
+        stack.callback(may_renew.set)
+        reader.ack(reader.read(5))
+        may_renew.clear()
+        primary.kill()
+        standby.up()
+        standby.promote()
+        assert values(reader.read(7))[5:] == [b"0", b"1"]
+        assert may_renew.is_set()
 
 
 class Killed(BaseException):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
@@ -96,6 +97,11 @@ class LogSubscription(OffsetSubscription):
         """The member's partitions, in the order in which they are read next."""
         self._unreadable: dict[Partition, PublishError] = {}
         """Partitions that refused their latest read. The outage lasts while there is one, however well the others go."""
+        self._doubted: dict[Partition, tuple[PositionLost, float]] = {}
+        """Positions that seem lost, and since when. After a failover the log can answer before the group's database has voided
+        the claims, so the error waits until that has confirmed them. The partition is not read meanwhile: its log may grow."""
+        self._confirmed_at = -math.inf
+        """When the question was sent whose answer the claims reflect."""
         self._beat_at = 0.0
         self._assignment: Assignment | None = None
         self._caught_up_at: int | None = None
@@ -145,7 +151,7 @@ class LogSubscription(OffsetSubscription):
                     outages.back(self._url, self._group)
                 if records or time.monotonic() >= deadline:
                     if (
-                        not (records or self._paused or self._unreadable)
+                        not (records or self._paused or self._unreadable or self._doubted)
                         and min(max_records, self._offsets.room)
                         and may_begin()
                     ):
@@ -173,9 +179,7 @@ class LogSubscription(OffsetSubscription):
             if partition in self._paused:
                 continue
             try:
-                records += self._records.read(
-                    partition, self._offsets.next(partition), wanted - len(records), self._claims[partition].log
-                )
+                records += self._read_partition(partition, wanted - len(records))
             except (PositionLost, PublishError) as error:
                 if isinstance(error, PublishError) and (error.blame is Blame.TOPIC or error.lasts):
                     self._unreadable[partition] = error
@@ -192,16 +196,33 @@ class LogSubscription(OffsetSubscription):
             self._offsets.hand_out(Partition(*place), *map(_OFFSET, run))
         return records
 
+    def _read_partition(self, partition: Partition, wanted: int) -> list[Record]:
+        if partition in self._doubted:
+            lost, since = self._doubted[partition]
+            if self._confirmed_at <= since:
+                return []
+            raise lost.with_traceback(None)
+        try:
+            return self._records.read(partition, self._offsets.next(partition), wanted, self._claims[partition].log)
+        except PositionLost as error:
+            if error.position < error.low or not isinstance(self._groups, Seat):  # a failover moves no position forward
+                raise
+            self._doubted[partition] = (error, time.monotonic())
+            return []
+
     # Membership
 
     def _beat_if_due(self) -> None:
         now = time.monotonic()
         if now < self._beat_at:
             return
+        confirmed_at = self._confirmed_at
         try:
             if not self._joined:
                 self._groups.join(self._member)
                 self._joined = True
+            if isinstance(self._groups, Seat) and (answered_at := self._groups.answered_at) is not None:
+                confirmed_at = answered_at  # read first, so that the answer is never older
             assignment = self._assignment = self._groups.beat(self._member, self._known)
         except PublishError as error:
             if error.reason == "fenced":
@@ -215,6 +236,7 @@ class LogSubscription(OffsetSubscription):
                 if partition not in assignment.held or assignment.held[partition][:2] != claim[:2]
             ]
         )
+        self._confirmed_at = confirmed_at
         if assignment.surplus:
             self._give_up(assignment.surplus)
         given = [p for p in assignment.held if p not in self._offsets and p not in assignment.surplus]
@@ -257,6 +279,7 @@ class LogSubscription(OffsetSubscription):
         self._offsets.end(partition)
         self._claims.pop(partition, None)
         self._unreadable.pop(partition, None)
+        self._doubted.pop(partition, None)
         self._paused.discard(partition)
         if partition in self._turns:
             self._turns.remove(partition)
@@ -279,7 +302,9 @@ class LogSubscription(OffsetSubscription):
 
     def rewind(self, position: RecordPosition) -> None:
         self._caught_up_at = None
-        self._offsets.rewind(Partition(position.topic, position.partition), position.offset)
+        partition = Partition(position.topic, position.partition)
+        self._doubted.pop(partition, None)
+        self._offsets.rewind(partition, position.offset)
 
     def topic_ids(self) -> dict[str, str]:
         return {partition.topic: claim.log for partition, claim in self._claims.items()}
