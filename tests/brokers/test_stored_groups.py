@@ -182,6 +182,34 @@ def test_a_position_from_before_a_failover_is_not_stored_after_it(
         assert store_at(after, 4) == [4, 4]
 
 
+def test_the_first_answer_of_another_server_confirms_no_claim(
+    broker: Any, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a failed heartbeat, it is the question for the member's partitions that connects anew, and meets the standby."""
+    server, answers = "primary", []
+
+    def ask():
+        yield from ()
+        return server
+
+    monkeypatch.setattr(store.sessions, "server", ask)
+    monkeypatch.setattr(type(store.groups), "_server", "null")
+    monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", LONG_S)
+    members, member = Memberships(store, broker.open_records), Member(topic, "the name", (topic,), StartAt())
+    with closing(members.seat(at_most_once=False)) as seat:
+        seat.join(member)
+        before = until(lambda: seat.beat(member, ()).held)
+        until(lambda: not seat.firsts)
+        server = "standby"
+        members.connection.close()
+        monkeypatch.setattr(seat, "answered", lambda answer, _: answers.append(answer))
+        with members.changed:
+            seat.decided_from = None
+            members.changed.notify_all()
+        until(lambda: answers)
+        assert [answers[0].held[one].epoch == claim.epoch for one, claim in before.items()] == [False, False]
+
+
 def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     broker: Broker, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -255,6 +255,8 @@ class _Heartbeats:
         share = self._run(rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S))
         if share is None:
             raise fenced(member)
+        if failovers != self._connection.failovers:  # with the old shift, the answer would confirm claims that are void
+            return
         # A group that is new to a topic begins as its member declares, else at the first record.
         to_begin = {
             log: StartAt() if log.topic in seat.known or self._run(rows.has_read(member.group, log.topic)) else member.start
