@@ -230,6 +230,14 @@ def test_entries_of_other_clients_are_read_and_ours_go_on_behind_them(server: Se
     again.close()
 
 
+def test_a_position_beyond_the_end_is_reported_by_the_poll_that_finds_it(broker: Broker) -> None:
+    """New entries hide the loss from whoever gets the partition next, so a stop or a rebalance must not come between."""
+    publish(broker, numbered("t", 0, 3))
+    broker.set_position("g", RecordPosition("t", 0, 5))
+    with closing(Reader(broker, "g", "t")) as reader, pytest.raises(PositionLost, match="beyond the log's end"):
+        until(lambda: reader.poll(timeout_s=0.0) or reader.held)
+
+
 def test_gaps_before_entries_of_other_clients_are_no_loss(server: Server, broker: Broker) -> None:
     """Neither at the begin of the stream, nor where everything before was read and then removed for its age."""
     reader = Reader(broker, "g", "t")

@@ -323,6 +323,8 @@ class DatabaseBroker(RecordsBroker):
     """Implements ``Broker``, ``Expires`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL. All
     users of one object, and of those that ``grouped`` returns, share its listener and its readers."""
 
+    _may_share_database = True
+
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
         query = parts_of(url)[3]

@@ -36,6 +36,8 @@ class LogBroker(ABC):
     """Implements ``contract.Broker`` for a broker that keeps its groups. A subclass implements ``open_records``."""
 
     features = Features()
+    _may_share_database = False
+    """Whether the log may be in the database of its groups, so that one failover takes both back."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -94,7 +96,15 @@ class LogBroker(ABC):
         who = Member(group, member or f"anonymous-{uuid.uuid4().hex}", tuple(dict.fromkeys(topics)), start, database)
         records, groups = self._open_member(at_most_once=at_most_once)
         return LogSubscription(
-            records, groups, who, self._alarm, url=self.url, assigned=assigned, revoked=revoked, at_most_once=at_most_once
+            records,
+            groups,
+            who,
+            self._alarm,
+            url=self.url,
+            assigned=assigned,
+            revoked=revoked,
+            at_most_once=at_most_once,
+            may_share_database=self._may_share_database,
         )
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:

@@ -87,8 +87,10 @@ class LogSubscription(OffsetSubscription):
         assigned: Callable[[Sequence[Partition]], None],
         revoked: Callable[[Sequence[Partition], bool], None],
         at_most_once: bool,
+        may_share_database: bool,
     ) -> None:
         super().__init__(member.group, assigned, revoked, at_most_once=at_most_once)
+        self._may_share_database = may_share_database
         self._records, self._groups, self._member = records, groups, member
         self._alarm, self._url = alarm, url
         self._claims: dict[Partition, Claim] = {}
@@ -205,7 +207,7 @@ class LogSubscription(OffsetSubscription):
         try:
             return self._records.read(partition, self._offsets.next(partition), wanted, self._claims[partition].log)
         except PositionLost as error:
-            if error.position < error.low or not isinstance(self._groups, Seat):  # a failover moves no position forward
+            if error.position < error.low or not self._may_share_database:  # a failover moves no position forward
                 raise
             self._doubted[partition] = (error, time.monotonic())
             return []
