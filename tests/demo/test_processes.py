@@ -59,6 +59,7 @@ fleet = Fleet(Path(sys.argv[1]))
 process = fleet.add("work-stock", ["x"], os.environ, Path(sys.argv[1]))
 process.command = [sys.executable, "-c", sys.argv[2]]
 process.tied = True
+os.register_at_fork(after_in_child=Path(sys.argv[1], "forked").touch)
 process.start()
 signal.pause()
 """
@@ -79,6 +80,7 @@ def test_what_is_tied_ends_where_the_demo_is_killed(tmp_path: Path) -> None:
         finally:
             demo.kill()
     until(lambda: "told" in log.read_text())
+    assert not (tmp_path / "forked").exists(), "gRPC's fork handler can abort the child"
 
 
 class Always(random.Random):

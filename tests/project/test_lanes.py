@@ -91,9 +91,9 @@ def test_ctrl_c_reaches_the_lanes_and_their_fixtures_end(suite):
             signal.pause()
     """
     suite.makepyfile(test_a=waiting, test_b=waiting)
-    command = [sys.executable, "-m", "pytest", "--lanes"]
-    listening = lambda: signal.signal(signal.SIGINT, signal.default_int_handler)  # noqa: E731
-    with subprocess.Popen(command, start_new_session=True, stdout=subprocess.DEVNULL, preexec_fn=listening) as run:
+    listening = "import signal, pytest; signal.signal(signal.SIGINT, signal.default_int_handler); exit(pytest.main())"
+    command = [sys.executable, "-c", listening, "--lanes"]
+    with subprocess.Popen(command, start_new_session=True, stdout=subprocess.DEVNULL) as run:
         until(lambda: len(list(suite.path.glob("*.began"))) == 2)
         os.killpg(run.pid, signal.SIGINT)
         assert run.wait(HANG_S) == pytest.ExitCode.INTERRUPTED

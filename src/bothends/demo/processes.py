@@ -7,7 +7,6 @@ one of its children. A supervisor restarts its own children; ``tend`` restarts a
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import json
 import os
 import random
@@ -21,7 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-__all__ = ["Fleet", "Killed", "Process", "children_of", "end_with_us", "start_doomed"]
+__all__ = ["Fleet", "Killed", "Process", "children_of", "start_doomed", "tie_to_us"]
 
 STOP_S = 30.0
 OUTCOMES = ("processed", "duplicate", "conflict", "parked", "dead", "ignored")
@@ -30,14 +29,19 @@ RESTARTS_MAX = 20
 _LOG_TAIL = 64 * 1024
 _LOOK_S = 0.02
 _PR_SET_PDEATHSIG = 1
-_LIBC = ctypes.CDLL(None)
+_TIE = f"""import ctypes, os, sys
+ctypes.CDLL(None).prctl({_PR_SET_PDEATHSIG}, {signal.SIGTERM:d}, 0, 0, 0)
+if os.getppid() == int(sys.argv[1]):
+    os.execvp(sys.argv[2], sys.argv[2:])"""
 
 
-def end_with_us() -> None:
-    """Makes this new process receive SIGTERM when the thread that started it ends, even by a kill (Linux). Runs before its
-    program begins."""
-    with contextlib.suppress(AttributeError):
-        _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
+def tie_to_us(command: Sequence[str]) -> list[str]:
+    """Returns a command whose process receives SIGTERM when the thread that started it ends, even by a kill (Linux).
+
+    ``preexec_fn`` would run the fork handlers of all libraries, and those of gRPC can abort the child."""
+    if sys.platform != "linux":
+        return [*command]
+    return [sys.executable, "-I", "-S", "-c", _TIE, str(os.getpid()), *command]
 
 
 def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder: Path) -> subprocess.Popen[str]:
@@ -45,7 +49,7 @@ def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder:
     share of processor time."""
     with (folder / "logs" / f"{module}.log").open("ab") as log:
         return subprocess.Popen(
-            [sys.executable, "-m", f"bothends.demo.{module}", argument],
+            tie_to_us([sys.executable, "-m", f"bothends.demo.{module}", argument]),
             env=dict(environ),
             cwd=folder,
             text=True,
@@ -53,7 +57,6 @@ def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder:
             stdout=subprocess.PIPE,
             stderr=log,
             start_new_session=True,
-            preexec_fn=end_with_us,
         )
 
 
@@ -104,14 +107,13 @@ class Process:
         self.started += 1
         with self.log.open("ab") as log:
             self.running = subprocess.Popen(
-                self.command,
+                tie_to_us(self.command) if self.tied else self.command,
                 env=dict(self.environ),
                 cwd=self.folder,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=self.own_session,
-                preexec_fn=end_with_us if self.tied else None,
             )
 
     def begin_stop(self) -> None:

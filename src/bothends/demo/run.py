@@ -24,7 +24,7 @@ from bothends.demo.losses import Losses, ledger_of
 from bothends.demo.names import APP
 from bothends.demo.operator import GaveUp, Operator
 from bothends.demo.orders import InvalidOrders, Order
-from bothends.demo.processes import Fleet, end_with_us
+from bothends.demo.processes import Fleet, tie_to_us
 from bothends.demo.producer import ProducerShare, Source
 from bothends.demo.proxies import Address, Proxies
 from bothends.demo.report import Display
@@ -260,12 +260,11 @@ class _Run:
             with self._deployment.folder.joinpath("logs", f"producer-{len(self._producers)}.log").open("ab") as log:
                 self._producers.append(
                     subprocess.Popen(
-                        [sys.executable, "-m", "bothends.demo.producer", share.to_json()],
+                        tie_to_us([sys.executable, "-m", "bothends.demo.producer", share.to_json()]),
                         env=self._environ,
                         stdin=subprocess.DEVNULL,
                         stdout=log,
                         stderr=log,
-                        preexec_fn=end_with_us,
                     )
                 )
 

@@ -25,7 +25,7 @@ from bothends import Service, running
 from bothends.admin.console import console
 from bothends.admin.consumers import set_paused
 from bothends.app import load
-from bothends.demo.processes import STOP_S, end_with_us
+from bothends.demo.processes import STOP_S, tie_to_us
 from bothends.demo.troubled_shop import COUNTRIES, MAIL_DOWN, TABLES, OrderPacked, OrderPlaced, ProductViewed
 from bothends.errors import BothendsError, ConfigError
 from bothends.repairs.audit import Actor
@@ -109,12 +109,7 @@ def _dashboard(port: int) -> Iterator[str]:
     command = [sys.executable, "-m", "bothends", "web", "--port", str(port), "--json"]
     with (
         open("web.log", "wb") as log,
-        subprocess.Popen(
-            command,
-            stdout=subprocess.PIPE,
-            stderr=log,
-            preexec_fn=end_with_us,
-        ) as web,
+        subprocess.Popen(tie_to_us(command), stdout=subprocess.PIPE, stderr=log) as web,
     ):
         try:
             assert web.stdout is not None
