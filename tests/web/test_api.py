@@ -5,9 +5,10 @@ import csv
 import io
 import os
 import re
+import sys
 from contextlib import closing
 from datetime import date, timedelta
-from typing import Any
+from typing import Any, ForwardRef, get_type_hints, is_typeddict
 
 import jsonschema
 import pytest
@@ -24,7 +25,7 @@ from bothends.errors import Blame, PublishError
 from bothends.ids import derived_id
 from bothends.repairs import redrive_jobs
 from bothends.stores.rows import pack_headers
-from bothends.web import backend
+from bothends.web import answers, backend
 from bothends.web.formats import frames
 from bothends.web.routes import ROUTES, Route, openapi
 from tests.waiting import HANG_S, until
@@ -43,6 +44,14 @@ def as_documented(route: Route, answer: Any) -> Any:
     schema = openapi()["paths"][route.path][route.method.lower()]["responses"]["200"]["content"]["application/json"]["schema"]
     jsonschema.validate(answer.json(), schema | {"components": openapi()["components"]})
     return answer.json()
+
+
+def test_inherited_fields_of_answers_mean_the_same_in_their_module():
+    """Python 3.14 looks their types up there, and not in the module of the base."""
+    for answer in filter(is_typeddict, vars(answers).values()):
+        names, meant = vars(sys.modules[answer.__module__]), get_type_hints(answer, include_extras=True)
+        for field, text in answer.__annotations__.items():
+            assert not isinstance(text, ForwardRef) or eval(text.__forward_arg__, names) == meant[field], (answer, field)
 
 
 def test_every_view_answers_as_the_openapi_document_says(shop: Shop) -> None:

@@ -22,7 +22,21 @@ from bothends.stores.operations import scheduled_rows
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.operations.scheduled_rows import LAST_S, Content, Entry, Kind, Position, Wanted
 
-__all__ = ["Found", "Page", "Places", "Scheduled", "Search", "content_of", "described", "find", "page", "places", "version_of"]
+__all__ = [
+    "Found",
+    "Kind",
+    "Page",
+    "Places",
+    "Scheduled",
+    "Search",
+    "State",
+    "content_of",
+    "described",
+    "find",
+    "page",
+    "places",
+    "version_of",
+]
 
 Places = Mapping[Database, Sequence[str]]
 """Databases, each with the sources whose events are meant."""
