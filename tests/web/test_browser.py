@@ -11,7 +11,9 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from starlette.responses import HTMLResponse
 from starlette.routing import compile_path
 
+from bothends.core.circuit import Circuit, CircuitState
 from bothends.core.start_markers import Call
+from bothends.stores import outage_rows
 from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
 from tests.waiting import HANG_S
@@ -255,3 +257,20 @@ def test_a_live_page_follows_pauses_and_says_when_its_numbers_are_old(shop: Shop
         page.get_by_label("Token").fill(OPERATOR)
         press(page, "Sign in")
         expect(page.get_by_role("heading", level=1)).to_have_text("Keys that wait")
+
+
+def test_an_outage_is_shown_and_can_be_tried_now(shop):
+    shelf = shop.shelf
+    number = shelf.consumer()
+    now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
+    circuit = Circuit(1, now_s - 7_200, now_s + 3_000, CircuitState.OPEN, system=EVIL[:100])
+    shelf.run(outage_rows.write(shelf.admin, number, "order.created", circuit, None))
+    with browsing(shop) as page:
+        expect(page.locator("main")).to_contain_text("order.created has waited")
+        look(page)
+        press(page, STOCK)
+        expect(page.locator("main")).to_contain_text(f"order.created has waited 2 h for {EVIL[:100]}")
+        look(page)
+        press(page, "Try now")
+    found = shelf.run(outage_rows.read(shelf.admin, number))
+    assert found.by_handler["order.created"].is_due(found.now_s)
