@@ -327,7 +327,7 @@ def test_requests_and_answers_have_versions() -> None:
 def test_the_explorer_runs_a_handler_that_replies() -> None:
     server = Service("server", replies="server.replies")
     server.consumer("numbers").handle(Double)(lambda request, ctx: ctx.reply(Doubled(4)))
-    assert not explore(server, [Double(2)]).findings
+    assert explore(server, [Double(2)]).ok
 
 
 def test_a_unit_test_sees_the_reply() -> None:

@@ -17,6 +17,7 @@ create table stock (id integer primary key, units integer not null);
 insert into stock values (1, 1), (2, 5);
 create table unsent (id integer primary key);
 """
+UNCHECKED = {"fails", "nothing_ran", "no_end", "real_call", "real_write"}
 
 
 class Folder:
@@ -52,10 +53,14 @@ class Folder:
         return cold(["-m", *arguments], self.path, environment)
 
     def check(self, *arguments):
-        """Returns the causes, after making sure that the user's database is unchanged."""
+        """Returns the causes of the findings and of what could not be checked, after making sure that each is in its own
+        place, that the exit status fits, and that the user's database is unchanged."""
         before = self.rows()
         done = self.run("bothends", "check", *arguments, "--json")
-        assert (done.returncode in (0, 1), done.stderr) == (True, ""), done.stdout
+        assert (done.returncode in (0, 1, 3), done.stderr) == (True, ""), done.stdout
         (self.report,) = json.loads(done.stdout)["cases"]
         assert self.rows() == before
-        return sorted(finding["cause"] for finding in self.report["findings"])
+        found, unchecked = ([one["cause"] for one in self.report[part]] for part in ("findings", "could_not_check"))
+        assert (UNCHECKED.isdisjoint(found), UNCHECKED.issuperset(unchecked)) == (True, True), self.report
+        assert done.returncode == (1 if found else 3 if unchecked else 0)
+        return sorted(found + unchecked)

@@ -55,4 +55,5 @@ def test_files_and_folders_stay(name, tmp_path, monkeypatch):
 
     report = explore(service, [ONE], budget=3)
     assert files() == before
-    assert {finding.cause for finding in report.findings} == ({Cause.REAL_WRITE} if name in CHANGES else set())
+    assert report.findings == ()
+    assert {reason.cause for reason in report.unchecked} == ({Cause.REAL_WRITE} if name in CHANGES else set())

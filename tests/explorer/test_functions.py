@@ -178,7 +178,7 @@ def test_a_view_that_needs_a_user(project):
         == 0
     )
     assert project.check(*PAY) == ["fails"]
-    assert "--user" in project.report["findings"][0]["in_the_end"][0]
+    assert "--user" in project.report["could_not_check"][0]["in_the_end"][0]
     assert project.check(*PAY, "--user", "anna") == []
 
 
@@ -320,7 +320,7 @@ def test_an_answer_of_ones_own(lite):
         "tasks.py", TASKS, KEY | AGAIN | {'["charge"]["reference"]': '["state"] == "paid" and answer.status_code == 201'}
     )
     assert lite.check("tasks:charge_order", "--call", "7") == ["fails"]
-    assert "--answer" in lite.report["findings"][0]["remedy"]
+    assert "--answer" in lite.report["could_not_check"][0]["remedy"]
     assert (
         lite.check("tasks:charge_order", "--call", "7", "--answer", 'https://pay.example/charges 201 {"state": "paid"}') == []
     )

@@ -181,7 +181,7 @@ def test_a_write_to_another_file_is_found_and_not_carried_out(lite, body, causes
     assert lite.check("app:f") == causes, lite.report
     assert not (lite.path / "other.db").exists()
     assert (lite.path / "shop.db").stat().st_mode == mode
-    assert "--database" not in lite.report["findings"][0]["remedy"]
+    assert "--database" not in lite.report["could_not_check"][0]["remedy"]
 
 
 CALLS = """
@@ -236,7 +236,7 @@ def test_default_stand_ins(lite, name, causes):
 def test_a_request_that_leads_to_another_view(project):  # noqa: F811
     project.write("views.py", VIEWS, TWIN | {"urlpatterns": "def refund(request): ...\nurlpatterns"})
     assert project.check("views:refund", *PAY[1:]) == ["nothing_ran"]
-    assert project.report["findings"][0]["in_the_end"] == ["the requests lead to pay, not to refund"]
+    assert project.report["could_not_check"][0]["in_the_end"] == ["the requests lead to pay, not to refund"]
 
 
 @pytest.mark.parametrize(

@@ -167,7 +167,7 @@ def check(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def causes(report: Report) -> set[Cause]:
-    return {finding.cause for finding in report.findings}
+    return {finding.cause for finding in report.findings + report.unchecked}
 
 
 @pytest.mark.parametrize("cause", SIX, ids=lambda cause: cause.name)

@@ -1,4 +1,4 @@
-"""What handlers do to the real world: while the explorer runs nothing leaves the process, and each attempt is a finding."""
+"""What handlers do to the real world: while the explorer runs nothing leaves the process, and each attempt is reported."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ import psycopg
 import pytest
 
 from bothends import AsyncContext, Context, Service
-from bothends.explorer import Report, explore, recorded
+from bothends.explorer import Report, answering, explore, recorded
 from bothends.explorer.findings.causes import Cause
 from tests.explorer.planted.events import ONE, Paid
 from tests.testing.background import connecting, library_thread
@@ -74,7 +74,8 @@ def explored(handler: Callable[..., Any], **options: Any) -> Report:
 
 
 def the_one(report: Report, cause: Cause, said: str) -> None:
-    (finding,) = report.findings
+    (finding,) = report.findings + report.unchecked
+    assert finding in (report.findings if cause is Cause.LEFT_RUNNING else report.unchecked)
     assert (finding.cause, finding.consumer) == (cause, "real.act"), str(report)
     assert said in finding.story[0].text
     assert finding.where is not None
@@ -115,8 +116,10 @@ def test_a_thread_that_outlives_its_handler_is_found_and_does_nothing(server: Se
         threading.Thread(target=post, name="post").start()
 
     report = explored(action)
-    assert {finding.cause for finding in report.findings} == {Cause.REAL_CALL, Cause.LEFT_RUNNING}
-    assert {finding.where.function for finding in report.findings if finding.where} == {"action", "post"}
+    assert [(one.cause, one.where.function) for one in report.unchecked] == [(Cause.REAL_CALL, "post")]
+    assert report.findings == ()
+    report = explored(action, stand_ins=[answering(f"http://127.0.0.1:{server.port}", lambda *request: (200, b""))])
+    assert [(one.cause, one.where.function) for one in report.findings] == [(Cause.LEFT_RUNNING, "action")], str(report)
 
 
 @pytest.mark.parametrize("by_child", [False, True], ids=["itself", "a thread that it starts"])
@@ -146,7 +149,7 @@ def test_a_call_that_the_handler_hands_to_another_thread_is_found(server: Server
     with library_thread() as meanwhile, ThreadPoolExecutor(1) as pool:
         pool.submit(len, "starts its thread").result()
         report = explored(action)
-    assert [finding.cause for finding in report.findings] == [Cause.REAL_CALL], str(report)
+    assert ([one.cause for one in report.unchecked], report.findings) == ([Cause.REAL_CALL], ()), str(report)
 
 
 def test_a_task_that_outlives_its_handler_is_found_and_does_nothing(server: Server) -> None:
@@ -179,7 +182,7 @@ def test_another_sqlite_database_of_a_coroutine_is_refused_and_found(tmp_path: P
         async with aiosqlite.connect(tmp_path / "neighbour.db"):
             raise AssertionError("connected")
 
-    (finding,) = explored(action).findings
+    (finding,) = explored(action).unchecked
     assert finding.cause is Cause.REAL_WRITE
     assert not (tmp_path / "neighbour.db").exists()
 

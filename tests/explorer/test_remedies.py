@@ -111,8 +111,8 @@ def tables(db: Any) -> None:
 @pytest.mark.parametrize(("cause", "wrong", "mended", "options"), CASES, ids=lambda value: getattr(value, "name", ""))
 def test_a_remedy_runs_as_printed(cause: Cause, wrong: str, mended: str, options: dict[str, Any]) -> None:
     before = replay(SHOWN_BY[cause], served(wrong, inbox=options.get("inbox", True)), [ONE, TWO], start=tables)
-    assert cause in {finding.cause for finding in before.findings}, str(before)
-    remedy = next(finding.remedy for finding in before.findings if finding.cause is cause)
+    assert cause in {finding.cause for finding in before.findings + before.unchecked}, str(before)
+    remedy = next(finding.remedy for finding in before.findings + before.unchecked if finding.cause is cause)
     after = explore(served(mended.format(*re.findall("`([^`]+)`", remedy)), **options), [ONE, TWO], start=tables)
     assert after.ok, str(after)
 
@@ -136,4 +136,4 @@ READ_FIRST = (
 )
 def test_the_remedies_of_a_race_run_as_printed(body: str, causes: list[Cause], postgresql_url: str) -> None:
     report = explore(served(body), [ONE, TWO], start=tables, database=postgresql_url)
-    assert [finding.cause for finding in report.findings] == causes, str(report)
+    assert [finding.cause for finding in report.findings + report.unchecked] == causes, str(report)

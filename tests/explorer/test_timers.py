@@ -73,7 +73,7 @@ def paid_stays_paid(db):
 def test_a_firing_is_tried_against_a_cancel(checks, causes, database):
     events = [Made("7"), Paid("7")]
     report = replay(FIRES_FIRST, bookings(checks=checks), events, start=start, invariant=paid_stays_paid, database=database)
-    assert [finding.cause for finding in report.findings] == causes, str(report)
+    assert [finding.cause for finding in report.findings + report.unchecked] == causes, str(report)
     for told in ("timers have just fired", "cancels the timer", "gets booking.expired") if causes else ():
         assert told in str(report)
 
@@ -85,7 +85,7 @@ def test_without_an_invariant_only_a_handler_that_cannot_bear_it_is_found():
 
 def test_the_time_of_a_crash_fires_no_timer_and_one_that_stays_fires_in_the_end():
     report = explore(bookings(checks=False), [Made("7"), Paid("7"), Made("8")], start=start)
-    assert not report.findings, str(report)
+    assert report.ok, str(report)
     assert "if a timer fires just before it is cancelled" in str(report)
     assert "got no message" not in str(report)
 
@@ -104,7 +104,7 @@ def polling(periods_s):
 def test_timers_that_always_set_themselves_again_end_alike_whatever_time_a_crash_takes(monkeypatch):
     monkeypatch.setattr(timers, "GENERATIONS_MAX", 2)
     report = replay(CRASH_AFTER_COMMIT, polling({"a": 3, "b": 7}), [Made("a"), Made("b")], start=start)
-    assert not report.findings, str(report)
+    assert report.ok, str(report)
     assert "timers in a row of which each sets the next" in " ".join(str(report).split())
 
 
@@ -117,4 +117,4 @@ def test_many_timers_at_different_times_are_no_runaway(database, monkeypatch):
 
     events = list(map(Made, periods_s))
     report = replay(NO_FAULT, polling(periods_s), events, start=start, invariant=has_fired_twelve_times, database=database)
-    assert not report.findings, str(report)
+    assert report.ok, str(report)

@@ -1,4 +1,4 @@
-"""A case whose undisturbed run does not get through proves nothing: it fails, with the error."""
+"""A case whose undisturbed run does not get through proves nothing: it could not be checked, and says why."""
 
 from __future__ import annotations
 
@@ -54,7 +54,8 @@ def served(handler: Handler, **options: Any) -> Service:
 @pytest.mark.parametrize(("handler", "error"), HANDLERS, ids=lambda value: getattr(value, "__name__", ""))
 def test_a_handler_that_fails_undisturbed_fails_the_check(handler: Handler, error: str) -> None:
     report = explore(served(handler), [ONE], start=tables)
-    (finding,) = report.findings
+    assert (report.findings, report.ok) == ((), False)
+    (finding,) = report.unchecked
     assert finding.cause is Cause.FAILS
     assert error in finding.ending[0]
     assert finding.where is not None
@@ -63,15 +64,17 @@ def test_a_handler_that_fails_undisturbed_fails_the_check(handler: Handler, erro
 
 def test_a_handler_that_is_retried_without_end_fails_the_check() -> None:
     report = explore(served(misspells_a_table, retry=Retry(attempts=None)), [ONE], start=tables)
-    (finding,) = report.findings
+    assert (report.findings, report.ok) == ((), False)
+    (finding,) = report.unchecked
     assert finding.cause is Cause.NO_END
     assert "no such table: stok" in finding.ending[1]
 
 
 def test_a_handler_that_fails_undisturbed_on_postgresql_fails_the_check(postgresql_url: str) -> None:
     report = explore(served(misspells_a_table), [ONE], start=tables, database=postgresql_url)
-    assert [finding.cause for finding in report.findings] == [Cause.FAILS]
-    assert 'relation "stok" does not exist' in report.findings[0].ending[0]
+    assert (report.findings, report.ok) == ((), False)
+    assert [finding.cause for finding in report.unchecked] == [Cause.FAILS]
+    assert 'relation "stok" does not exist' in report.unchecked[0].ending[0]
 
 
 @pytest.mark.parametrize("error", [Permanent("sold out", reason="sold_out"), LookupError("no such customer")], ids=repr)
@@ -87,7 +90,8 @@ def test_a_message_that_the_handler_refuses_is_no_failure(error: Exception) -> N
 @pytest.mark.parametrize("events", [[], [Cancelled("1001")]], ids=["no event", "another event"])
 def test_a_case_in_which_no_handler_runs_fails(events: list[object]) -> None:
     report = explore(served(misspells_a_table), events, start=tables)
-    assert [finding.cause for finding in report.findings] == [Cause.NOTHING_RAN]
+    assert (report.findings, report.ok) == ((), False)
+    assert [finding.cause for finding in report.unchecked] == [Cause.NOTHING_RAN]
 
 
 def test_the_command_says_the_error_and_fails(tmp_path: Path) -> None:
@@ -123,6 +127,8 @@ def an_order(db):
         check=False,
         timeout=HANG_S,
     )
-    assert done.returncode == 1, done.stdout + done.stderr
+    assert done.returncode == 3, done.stdout + done.stderr
     assert "no such table: stok" in done.stdout
     assert "at typo.py:" in done.stdout
+    assert done.stdout.splitlines()[-1].startswith("typo: could not check 1 of 1 case, ")
+    assert "0 findings" not in done.stdout

@@ -159,4 +159,4 @@ def test_the_check_sends_no_webhook_and_says_so(web, tmp_path, imports):
 """,
     )
     assert (folder.check("hooks:page", "--call", ""), web.calls) == (["real_call"], [])
-    assert f"a call to {web.place} with pycurl" in str(folder.report["findings"])
+    assert f"a call to {web.place} with pycurl" in str(folder.report["could_not_check"])

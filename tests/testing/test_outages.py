@@ -86,5 +86,5 @@ def test_the_explorer_names_a_system_that_never_answers():
         raise Unavailable("carrier")
 
     report = explore(shipping(label), [Packed("1")], budget=3)
-    assert report.findings == ()
+    assert report.ok, str(report)
     assert "'parcel.packed' ends as a dead letter" in str(report)

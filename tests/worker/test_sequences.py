@@ -241,7 +241,7 @@ def test_the_explorer_raises_no_false_alarm(gap: Any) -> None:
         start=start,
         invariant=lambda db: db.execute("select versions from lines").fetchone()[0] in right,
     )
-    assert not report.findings, str(report)
+    assert report.ok, str(report)
 
 
 @kinds

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 __all__ = ["check"]
 
 BUDGET = 2_000
+COULD_NOT_CHECK = 3
+"""The exit status if nothing is found, but something could not be checked."""
 
 
 def check(
@@ -75,7 +77,8 @@ def check(
     ends. What it prints is not shown, since it runs many times.
 
     APP is a function as it is, such as tasks:charge_order, or an application whose cases are marked with
-    @bothends.explorer.case. Exit 1 where something is found, 2 where there is no case.
+    @bothends.explorer.case. Exit 1 where something is found, 2 where there is no case, and 3 where nothing is found but
+    something could not be checked.
     """
     from bothends.config.resolving import app_name
     from bothends.explorer.check_targets import code_named
@@ -102,7 +105,13 @@ def check(
             if not json:
                 output.say(as_text(reports[-1]))
     _write(name, reports, junit, html, json)
-    raise typer.Exit(0 if all(reports) else 1)
+    raise typer.Exit(_exit_status(reports))
+
+
+def _exit_status(reports: Sequence[Report]) -> int:
+    if any(report.findings for report in reports):
+        return 1
+    return 0 if all(reports) else COULD_NOT_CHECK
 
 
 def _of_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[Callable[[], Report]]:
@@ -157,16 +166,12 @@ def _chosen(found: Sequence[Case], names: Sequence[str]) -> list[Case]:
 
 def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path | None, json: bool) -> None:
     from bothends.explorer.findings.documents import as_dict, as_junit
+    from bothends.explorer.findings.reports import total
 
     if json:
         output.as_json(as_dict(name, reports))
     else:
-        findings = sum(len(report.findings) for report in reports)
-        output.say(
-            f"{name}: {findings} finding{'' if findings == 1 else 's'} in {len(reports)} case"
-            f"{'' if len(reports) == 1 else 's'}, {sum(report.boundaries for report in reports)} boundaries, "
-            f"{sum(report.runs for report in reports)} runs"
-        )
+        output.say(total(name, reports))
     if junit is not None:
         junit.write_text(as_junit(name, reports), "utf-8")
     if html is not None:

@@ -29,7 +29,8 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture
 def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
     """Gives tests the function ``survives_every_crash(service, events, start=..., invariant=...)``, which explores and
-    fails the test with the story of each finding.
+    fails the test with the story of each finding. If the code could not be checked, the test fails too, with a message that
+    begins with ``could not check``.
 
     It takes the arguments of ``bothends.explorer.explore``, by default with the marker's options, and returns the report.
     Without ``database=`` it explores a service on SQLite in memory, even if the environment names another database. A
@@ -44,6 +45,8 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
 
         usual: dict[str, Any] = {"modules": [request.module.__name__]} if is_code(service) else {"database": "sqlite://"}
         report = explore(service, events, **{"name": request.node.name, **usual, **marked, **options})
+        if report.unchecked and not report.findings:
+            pytest.fail(f"could not check, which is neither a bug nor a pass\n{report}", pytrace=False)
         if not report.ok:
             pytest.fail(str(report), pytrace=False)
         return report

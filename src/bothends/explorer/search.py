@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer.databases.saved_states import ERRORS, masks_of
@@ -13,8 +14,9 @@ from bothends.explorer.findings.found import OF_CALLS, Found
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
 from bothends.explorer.findings.own_causes import own_cause_of
 from bothends.explorer.findings.references import References
+from bothends.explorer.findings.refusals import Refusals, RunRefused
 from bothends.explorer.findings.remedies import remedy_for
-from bothends.explorer.findings.reports import Finding, Report
+from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
 from bothends.explorer.findings.verdict import Verdict, judge, processed, wrongly_accepted
@@ -41,6 +43,7 @@ class Search:
     complete: bool = True
     undisturbed: Ending = field(init=False)
     references: References = field(init=False)
+    refusals: Refusals = field(init=False)
     found: dict[tuple[Cause, str], Found] = field(default_factory=dict)
     met: int = 0
     moot: int = 0
@@ -52,12 +55,12 @@ class Search:
         simulation = self.simulation
         self._begin()
         noted = list(notes(simulation, self.undisturbed, self.consumers))
-        if self.budget > REPEAT_FROM and _steps(self.undisturbed) != _steps(self._run({})):
+        if self.budget > REPEAT_FROM and _steps(self.undisturbed) != _steps(self._watch({})[0]):
             noted.append(
                 "undisturbed, two runs with the same seed do not pass the same boundaries: something is decided outside "
                 "(threads, the network, a real clock), and stories may not repeat"
             )
-        findings = refused(simulation.guard, simulation.own) or failures(self.undisturbed, simulation.own) or self._try_singly()
+        findings = refused(self.refusals, simulation.own) or failures(self.undisturbed, simulation.own) or self._try_singly()
         if not findings:
             self._search()
             self._search_meetings()
@@ -71,7 +74,7 @@ class Search:
                 if not any((one.cause, one.consumer) == (finding.cause, finding.consumer) for one in findings):
                     advice = remedy_for(finding.cause, finding.consumer, simulation.own, self.consumers)
                     findings.append(replace(finding, advice=advice))
-            findings += refused(simulation.guard, simulation.own)
+            findings += refused(self.refusals, simulation.own)
         noted += closing_notes(simulation)
         left = not_tried(
             simulation, self.references, self.consumers, depth=self.depth, met=self.met, moot=self.moot, stalled=self.stalled
@@ -81,20 +84,22 @@ class Search:
             len(self.undisturbed.recording.boundaries),
             self.runs,
             self.failed,
-            tuple(findings[:FINDINGS_MAX]),
+            tuple(one for one in findings if one.cause not in UNCHECKED)[:FINDINGS_MAX],
             self.depth,
             simulation.seed,
             self.complete,
             tuple(noted),
             tuple(left),
+            unchecked=tuple(one for one in findings if one.cause in UNCHECKED)[:FINDINGS_MAX],
         )
 
     def _begin(self) -> None:
         """Does the undisturbed run, and one at another time, which shows the values that are not compared."""
-        noise = self._run({}, noise_s=ANOTHER_DAY_S)  # the first run also creates objects that exist once per process
-        self.undisturbed = self._run({}, detailed=True)
+        self.refusals = Refusals(self.simulation.guard)
+        noise, _ = self._watch({}, noise_s=ANOTHER_DAY_S)  # the first run also creates objects that exist once per process
+        self.undisturbed, _ = self._watch({}, detailed=True)
         if _effects(noise) != _effects(self.undisturbed):  # something has expired by then
-            noise = self._run({}, noise_s=A_MOMENT_S)
+            noise, _ = self._watch({}, noise_s=A_MOMENT_S)
         self.references = References(
             self.undisturbed,
             masks_of(self.undisturbed.saved_state, noise.saved_state, self.simulation.start),
@@ -103,9 +108,17 @@ class Search:
             passing=frozenset(name for name, consumer in self.consumers.items() if consumer.gap == "pass"),
         )
 
-    def _run(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> Ending:
+    def _watch(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> tuple[Ending, bool]:
+        """Does a run, and returns whether it has met a refusal."""
         self.runs += 1
-        return self.simulation.run(plan, detailed=detailed, noise_s=noise_s, afresh=afresh)
+        return self.refusals.watch(lambda: self.simulation.run(plan, detailed=detailed, noise_s=noise_s, afresh=afresh))
+
+    def _run(self, plan: Plan, *, detailed: bool = False, afresh: bool = False) -> Ending:
+        """Does a run that can be judged, or raises RunRefused."""
+        ending, is_refused = self._watch(plan, detailed=detailed, afresh=afresh)
+        if is_refused:
+            raise RunRefused
+        return ending
 
     def _may_run(self, runs: int = 1) -> bool:
         self.complete = self.complete and self.runs + runs <= self.budget
@@ -123,8 +136,8 @@ class Search:
         batch = next((b for b in recording.boundaries if b.users and len(recording.members(b.message)) > 1), None)
         if batch is None or self.budget <= REPEAT_FROM:
             return []
-        ending = self._run(InOrder(Handling(*pair) for pair in processed(self.undisturbed)))
-        if (verdict := judge(ending, self.undisturbed, self.references.masks)).ok:
+        ending, is_refused = self._watch(InOrder(Handling(*pair) for pair in processed(self.undisturbed)))
+        if is_refused or (verdict := judge(ending, self.undisturbed, self.references.masks)).ok:
             return []
         self.failed += 1
         lines = [line for difference in verdict.differences for line in describe(difference, "one by one")]
@@ -151,16 +164,20 @@ class Search:
                 self._try({first.number: first.fault, second.number: second.fault})
 
     def _try(self, plan: Plan) -> Ending | None:
-        """Does one disturbed run. Returns None if it did not end like the undisturbed one."""
-        ending = self._run(plan)
-        verdict = self.references.verdict(ending, plan)
+        """Does one disturbed run. Returns None if it did not end like the undisturbed one, or has met a refusal."""
+        try:
+            ending = self._run(plan)
+            verdict = self.references.verdict(ending, plan)
+        except RunRefused:
+            return None
         if verdict.ok:
             return ending
         self.failed += 1
         duplicate_fails = False
         if list(plan.values()) == [Fault.DELAYED_COPY]:
             at_once = dict.fromkeys(plan, Fault.DUPLICATE)
-            duplicate_fails = not self.references.verdict(self._run(at_once), at_once).ok
+            with suppress(RunRefused):
+                duplicate_fails = not self.references.verdict(self._run(at_once), at_once).ok
         evidence = self._evidence(plan, self.undisturbed, ending, verdict, duplicate_fails)
         if not self._is_known(evidence):
             self._note(evidence)
@@ -183,14 +200,18 @@ class Search:
                     continue
                 if not self._may_run(2):
                     return
-                self._try_meeting(base, meeting, after)
+                with suppress(RunRefused):
+                    self._try_meeting(base, meeting, after)
 
     def _bases(self) -> Iterator[tuple[Ending, Handling | None]]:
         yield self.undisturbed, None
         gets = [b for b in self.undisturbed.recording.boundaries if b.kind in GETS and b.consumer not in self._lossy]
         kinds = {(b.consumer, b.message) if b.kind is Kind.RECEIVE else Handling(b.consumer, b.message).kind for b in gets}
         for b in gets if len(kinds) > 1 else ():
-            if self._may_run() and (base := self._run({b.number: Fault.REORDER})).runaway is None:
+            if not self._may_run():
+                return
+            base, is_refused = self._watch({b.number: Fault.REORDER})
+            if base.runaway is None and not is_refused:
                 yield base, Handling(b.consumer, b.message)
 
     def _try_meeting(self, base: Ending, meeting: Meeting, after: Meeting) -> None:
@@ -228,9 +249,9 @@ class Search:
             if not self._may_run(2):
                 return
             attempts = dict(guard.attempts)
-            reference = self._run(after)
-            ending = self._run(meeting)
-            if guard.attempts != attempts:
+            reference, is_refused_late = self._watch(after)
+            ending, is_refused_early = self._watch(meeting)
+            if is_refused_late or is_refused_early or guard.attempts != attempts:
                 guard.attempts = attempts
                 continue
             if not reference.saved_state.rows.get(ERRORS):  # a task that fails anyway proves nothing
@@ -272,9 +293,14 @@ class Search:
     def _finding(self, found: Found) -> Finding | None:
         """Makes a finding. Returns None if the difference does not show again in a second run."""
         plan = found.evidence.plan
-        ending = self._run(plan, detailed=True, afresh=True)
-        is_meeting = isinstance(plan, Meeting)
-        again = self._judge_meeting(found.evidence.undisturbed, ending) if is_meeting else self.references.verdict(ending, plan)
+        try:
+            ending = self._run(plan, detailed=True, afresh=True)
+            if isinstance(plan, Meeting):
+                again = self._judge_meeting(found.evidence.undisturbed, ending)
+            else:
+                again = self.references.verdict(ending, plan)
+        except RunRefused:
+            return None
         return None if again.ok else found.told(ending.recording, self.undisturbed.recording, self.simulation.own)
 
 

@@ -18,6 +18,7 @@ def as_dict(name: str, reports: Sequence[Report]) -> dict[str, Any]:
         "app": name,
         "ok": all(reports),
         "findings": sum(len(report.findings) for report in reports),
+        "could_not_check": sum(len(report.unchecked) for report in reports),
         "boundaries": sum(report.boundaries for report in reports),
         "runs": sum(report.runs for report in reports),
         "cases": [_report(report) for report in reports],
@@ -37,6 +38,7 @@ def _report(report: Report) -> dict[str, Any]:
         "notes": list(report.notes),
         "not_tried": list(report.not_tried),
         "findings": [_finding(finding) for finding in report.findings],
+        "could_not_check": [_finding(reason) for reason in report.unchecked],
     }
 
 
@@ -78,28 +80,25 @@ def _line(line: Line) -> dict[str, Any]:
 
 
 def as_junit(name: str, reports: Sequence[Report]) -> str:
-    """Formats each case as a JUnit test case, whose findings are its failure."""
+    """Formats each case as a JUnit test case, whose findings are its failure. What could not be checked is its error."""
     suite = ElementTree.Element(
         "testsuite",
         {
             "name": f"bothends check {name}",
             "tests": str(len(reports)),
-            "failures": str(sum(not r.ok for r in reports)),
-            "errors": "0",
+            "failures": str(sum(bool(report.findings) for report in reports)),
+            "errors": str(sum(bool(report.unchecked) for report in reports)),
             "skipped": "0",
         },
     )
     for report in reports:
         case = ElementTree.SubElement(suite, "testcase", {"classname": name, "name": report.name})
         text = _without_controls(as_text(report))
-        if not report.ok:
-            failure = ElementTree.SubElement(
-                case,
-                "failure",
-                {"type": report.findings[0].cause.name.lower(), "message": _without_controls(report.findings[0].title)},
-            )
-            failure.text = text
-        else:
+        for tag, prefix, entries in (("failure", "", report.findings), ("error", "could not check: ", report.unchecked)):
+            for first in entries[:1]:
+                about = {"type": first.cause.name.lower(), "message": _without_controls(prefix + first.title)}
+                ElementTree.SubElement(case, tag, about).text = text
+        if report.ok:
             ElementTree.SubElement(case, "system-out").text = text
     ElementTree.indent(suite)
     return ElementTree.tostring(suite, encoding="unicode", xml_declaration=True) + "\n"

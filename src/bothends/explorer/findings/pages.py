@@ -23,6 +23,7 @@ body { font: 15px/1.5 system-ui, sans-serif; color: var(--ink); background: var(
   padding: 0 1rem; }
 h1 { font-size: 1.5rem; } h2 { font-size: 1.2rem; margin-top: 2.5rem; } h3 { font-size: 1.05rem; margin-top: 2rem; }
 .quiet { color: var(--quiet); } .bad { color: var(--bad); } .good { color: var(--good); }
+.unchecked { color: var(--again); }
 code { font-family: ui-monospace, monospace; font-size: 0.92em; } dt { font-weight: 600; } dd { margin: 0 0 0.6rem; }
 .story { overflow-x: auto; } svg { font: 12px ui-monospace, monospace; } svg text { fill: var(--ink); }
 svg .lane { stroke: var(--line); stroke-width: 2; } svg .step { fill: var(--ink); } svg .fault { stroke: var(--bad);
@@ -44,25 +45,37 @@ def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
     yield f"<style>{_STYLE}</style></head><body>"
     yield f"<h1>What can go wrong in <code>{escape(name)}</code></h1>"
     for report in reports:
-        yield f'<h2 class="{"good" if report.ok else "bad"}">{escape(summary(report))}</h2>'
+        yield f'<h2 class="{"good" if report.ok else "bad" if report.findings else "unchecked"}">{escape(summary(report))}</h2>'
         for note in report.notes:
             yield f'<p class="quiet">{escape(note)}</p>'
         if report.ok:
             yield f'<p class="quiet">not tried: {escape("; ".join(report.not_tried))}</p>'
         for finding in report.findings:
             yield from _finding(finding)
+        for reason in report.unchecked:
+            yield from _reason(reason)
     yield "</body></html>"
 
 
 def _finding(finding: Finding) -> Iterator[str]:
     yield f"<section><h3>{escape(finding.title)}</h3>"
+    yield from _evidence(finding)
+    yield f"<dt>likely cause</dt><dd>{escape(finding.cause.meaning)}</dd>"
+    yield f"<dt>remedy</dt><dd>{escape(finding.remedy)}</dd></dl></section>"
+
+
+def _reason(reason: Finding) -> Iterator[str]:
+    yield f'<section><h3 class="unchecked">Could not check: {escape(reason.title)}</h3>'
+    yield from _evidence(reason)
+    yield f"<dt>to check it</dt><dd>{escape(reason.remedy)}</dd></dl></section>"
+
+
+def _evidence(finding: Finding) -> Iterator[str]:
     if finding.where is not None:
         yield f"<p>at <code>{escape(relative(finding.where))}</code>, in <code>{escape(finding.where.function)}</code></p>"
     yield f'<div class="story">{as_svg(finding)}</div><dl>'
     for ended in finding.ending:
         yield f'<dt>in the end</dt><dd class="bad"><code>{escape(ended)}</code></dd>'
-    yield f"<dt>likely cause</dt><dd>{escape(finding.cause.meaning)}</dd>"
-    yield f"<dt>remedy</dt><dd>{escape(finding.remedy)}</dd></dl></section>"
 
 
 def as_svg(finding: Finding) -> str:

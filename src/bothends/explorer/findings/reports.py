@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from bothends.explorer.findings.causes import Cause
@@ -10,7 +10,10 @@ from bothends.explorer.findings.stories import Line, relative
 from bothends.explorer.world.boundaries import Boundary, Fault
 from bothends.testing.guard import Where
 
-__all__ = ["Finding", "Report", "as_text", "summary"]
+__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "summary", "total"]
+
+UNCHECKED = frozenset({Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE})
+"""The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
 
 _MARKS = {"step": " ", "fault": "✗", "again": "↻", "outcome": "="}
 _TEXT_WIDTH = 76
@@ -19,6 +22,8 @@ _TEXT_WIDTH = 76
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One way in which the handlers are not safe, with its shortest ``story``.
+
+    In ``Report.unchecked`` it is a reason why the check could not judge the code, and its ``remedy`` lets the check go on.
 
     ``cause`` is the likely reason, ``consumer`` the one whose handler ran, ``faults`` what went wrong on purpose.
     """
@@ -51,7 +56,8 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of an exploration. It is true in a condition if there are no ``findings``; ``str(report)`` tells them.
+    """The result of an exploration. It is true in a condition if ``findings`` and ``unchecked`` are both empty;
+    ``str(report)`` tells them.
 
     ``name`` is that of the case, ``runs`` counts all runs, ``failed`` those that ended wrong. ``depth`` and ``seed`` repeat the
     exploration. ``notes`` say what could not be judged, ``not_tried`` where a bug may remain although nothing was found.
@@ -69,11 +75,14 @@ class Report:
     """Whether the budget was enough for every fault (at depth 2: every pair)."""
     notes: tuple[str, ...] = ()
     not_tried: tuple[str, ...] = ()
+    unchecked: tuple[Finding, ...] = ()
+    """Why the code, or a path through it, could not be checked: a refused call or write, code that fails or does nothing
+    without any fault, or a run without end. These say nothing about its safety."""
 
     @property
     def ok(self) -> bool:
-        """Whether there are no findings."""
-        return not self.findings
+        """Whether the code could be checked, and there are no findings."""
+        return not self.findings and not self.unchecked
 
     def __bool__(self) -> bool:
         return self.ok
@@ -88,11 +97,28 @@ def as_text(report: Report) -> str:
 
 def summary(report: Report) -> str:
     """Returns one line: ``shop: 0 findings (54 boundaries, 98 runs)``."""
-    count = len(report.findings)
-    found = f"{count} finding{'' if count == 1 else 's'}"
+    found = _counted(len(report.findings), "finding")
+    if report.unchecked:
+        found = f"{found}, and could not check everything" if report.findings else "could not check"
     how = f"{report.boundaries} boundaries, {report.runs} runs, depth {report.depth}, seed {report.seed}"
     cut = "" if report.complete else "; the budget was used up before everything was tried"
     return f"{report.name}: {found} ({how}){cut}"
+
+
+def total(name: str, reports: Sequence[Report]) -> str:
+    """Returns the last line of the command. It has no "0 findings" if something could not be checked."""
+    findings = sum(len(report.findings) for report in reports)
+    unchecked = sum(bool(report.unchecked) for report in reports)
+    cases = _counted(len(reports), "case")
+    results = [f"{_counted(findings, 'finding')} in {cases}"] if findings or not unchecked else []
+    if unchecked:
+        results.append(f"could not check {unchecked} of {cases}")
+    work = f"{sum(report.boundaries for report in reports)} boundaries, {sum(report.runs for report in reports)} runs"
+    return f"{name}: {', '.join(results)}, {work}"
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
 def _lines(report: Report) -> Iterator[str]:
@@ -104,10 +130,23 @@ def _lines(report: Report) -> Iterator[str]:
     for number, finding in enumerate(report.findings, 1):
         yield ""
         yield from _finding(finding, number, len(report.findings))
+    for reason in report.unchecked:
+        yield ""
+        yield f"could not check: {reason.title}"
+        yield from _evidence(reason)
+        yield f"  to check it: {reason.remedy}"
 
 
 def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
     yield f"finding {number} of {count}: {finding.title}"
+    yield from _evidence(finding)
+    yield f"  likely cause: {finding.cause.meaning}"
+    yield f"  remedy: {finding.remedy}"
+    if finding.runs > 1:
+        yield f"  ({finding.runs} runs end like this; this is the shortest)"
+
+
+def _evidence(finding: Finding) -> Iterator[str]:
     if finding.where is not None:
         yield f"  at {relative(finding.where)}, in {finding.where.function}"
     yield ""
@@ -119,10 +158,6 @@ def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
     yield ""
     for ended in finding.ending:
         yield f"  in the end: {ended}"
-    yield f"  likely cause: {finding.cause.meaning}"
-    yield f"  remedy: {finding.remedy}"
-    if finding.runs > 1:
-        yield f"  ({finding.runs} runs end like this; this is the shortest)"
 
 
 def _line(line: Line, width: int, *, shown: bool) -> str:

@@ -8,13 +8,14 @@ from collections.abc import Iterator, Set
 from bothends.explorer.findings.calls import same_keys, too_early
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.own_causes import without_faults
+from bothends.explorer.findings.refusals import Refusals
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import Line, line_at, story_of
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import Boundary
 from bothends.explorer.world.recorder import Recording
-from bothends.testing.guard import Action, OutsideGuard
+from bothends.testing.guard import Action
 from bothends.testing.stand_ins import Role
 
 __all__ = ["failures", "refused", "wrong_calls"]
@@ -29,6 +30,7 @@ _PLAIN = {
     Action.WRITE: _FAKE,
     Action.LEFT: "wait for it before the function returns, or queue a task for it",
 }
+_ONLY_AFTER_A_FAULT = "only a fault leads there; the runs that did not get there were checked"
 _EARLY = {
     Role.TASK: "the task can start before the commit, and not find its rows",
     Role.EVICTION: "a reader can fill the cache with the old value before the commit, and that value stays",
@@ -36,15 +38,24 @@ _EARLY = {
 }
 
 
-def refused(guard: OutsideGuard, own: OwnCode | None) -> list[Finding]:
+def refused(refusals: Refusals, own: OwnCode | None) -> list[Finding]:
     """Reports actions that would have left the process, or work that outlived its handler."""
     found = []
-    for one in guard.attempts:
+    for one in refusals.guard.attempts:
         needs_a_case = own is not None and own.is_plain and re.search(r"ctx\.|answering\(|database=|emit", one.advice)
         advice = _PLAIN[one.action] if needs_a_case else one.advice
-        story = (Line(one.consumer, one.text, one.where),)
-        found.append(Finding(_REFUSED[one.action], one.consumer, (), one.where, story, (), advice=advice))
+        run = refusals.first_runs.get(one) if one.action is not Action.LEFT else None
+        faults = () if run is None else tuple((run.recording.plan[b.number], b) for b in run.recording.applied)
+        before = _story_until_fault(run.recording) if run is not None and faults else []
+        story = (*before, Line(one.consumer, one.text.removesuffix(","), one.where))
+        ended = (_ONLY_AFTER_A_FAULT,) if faults else ()
+        found.append(Finding(_REFUSED[one.action], one.consumer, faults, one.where, story, ended, advice=advice))
     return found
+
+
+def _story_until_fault(recording: Recording) -> list[Line]:
+    story = story_of(recording, recording.plan)
+    return story[: max((n + 1 for n, line in enumerate(story) if line.kind == "fault"), default=0)]
 
 
 def failures(undisturbed: Ending, own: OwnCode | None) -> list[Finding]:

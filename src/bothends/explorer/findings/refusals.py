@@ -1,0 +1,42 @@
+"""Tells which runs have met a refusal of the guard. Such a run says nothing about the code, so it gives no finding."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from bothends.explorer.simulations import Ending
+from bothends.testing.guard import Action, Attempt, OutsideGuard
+
+__all__ = ["Refusals", "RunRefused"]
+
+_ATTEMPTS_MAX = 100
+
+
+class RunRefused(Exception):
+    """The guard has refused an action in this run, so the run cannot be judged."""
+
+
+@dataclass(slots=True)
+class Refusals:
+    guard: OutsideGuard
+    first_runs: dict[Attempt, Ending] = field(default_factory=dict)
+    """The first run in which each of the guard's attempts was made."""
+
+    def watch(self, run: Callable[[], Ending]) -> tuple[Ending, bool]:
+        """Does a run, and returns whether it has met a refusal.
+
+        Work that such a run leaves behind is not noted, since the refusal may have kept the code from waiting for it.
+        """
+        guard = self.guard
+        known, guard.attempts = guard.attempts, {}
+        try:
+            ending = run()
+        finally:
+            made, guard.attempts = guard.attempts, known
+        refused = [one for one in made if one.action is not Action.LEFT]
+        for one in refused or made:
+            if one not in known and len(known) < _ATTEMPTS_MAX:
+                known[one] = None
+                self.first_runs[one] = ending
+        return ending, bool(refused)

@@ -1,0 +1,104 @@
+"""What could not be checked is a result of its own: never a finding, and never green."""
+
+import contextlib
+import socket
+import sqlite3
+from xml.etree import ElementTree
+
+import pytest
+
+from bothends import Service
+from bothends.cli.check import _exit_status
+from bothends.explorer import explore, recorded
+from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.documents import as_dict, as_junit
+from bothends.explorer.findings.pages import as_page
+from bothends.explorer.findings.reports import total
+from bothends.explorer.pytest_plugin import survives_every_crash  # noqa: F401
+from tests.explorer.planted import script
+from tests.explorer.planted.events import ONE, STOCK, Paid
+from tests.explorer.replaying import FAILED_STATEMENT, replay
+
+TAKE = "update stock set units = units - 1"
+
+
+class Mails:
+    def send(self, order):
+        pass
+
+
+mails = recorded(Mails())
+
+
+def tables(db):
+    script(db, STOCK)
+
+
+def served(handler):
+    service = Service("shop")
+    service.consumer("stock").handle(Paid)(handler)
+    return service
+
+
+def page_someone():
+    """The guard refuses this before a socket exists."""
+    with contextlib.suppress(OSError):
+        socket.getaddrinfo("localhost", 9)
+
+
+def pages_always(paid, ctx):
+    page_someone()
+
+
+def pages_after_an_error(paid, ctx):
+    try:
+        ctx.connection.execute(TAKE)
+    except sqlite3.Error:
+        page_someone()
+
+
+def mails_and_pages_after_an_error(paid, ctx):
+    mails.send(paid.order)
+    pages_after_an_error(paid, ctx)
+
+
+def test_it_looks_green_nowhere():
+    report = explore(served(pages_always), [ONE], start=tables)
+    assert (report.findings, [one.cause for one in report.unchecked]) == ((), [Cause.REAL_CALL])
+    assert (report.ok, bool(report), _exit_status([report])) == (False, False, 3)
+    told = as_dict("shop", [report])
+    assert (told["ok"], told["findings"], told["could_not_check"]) == (False, 0, 1)
+    assert told["cases"][0]["could_not_check"][0]["cause"] == "real_call"
+    suite = ElementTree.fromstring(as_junit("shop", [report]))
+    assert (suite.get("errors"), suite.get("failures"), [one.tag for one in suite[0]]) == ("1", "0", ["error"])
+    for text in (str(report), total("shop", [report]), as_page("shop", [report])):
+        assert "shop: could not check" in text
+        assert "0 findings" not in text
+
+
+def test_pytest_has_a_message_of_its_own(survives_every_crash):  # noqa: F811
+    with pytest.raises(pytest.fail.Exception, match=r"^could not check"):
+        survives_every_crash(served(pages_always), [ONE], start=tables)
+
+
+def test_a_run_that_meets_a_refusal_gives_no_finding():
+    """Each of the two statements fails once. Both runs end wrong, and the second meets a refusal that is known by then."""
+
+    def twice(paid, ctx):
+        for _ in range(2):
+            pages_after_an_error(paid, ctx)
+
+    report = replay(FAILED_STATEMENT, served(twice), [ONE], start=tables)
+    assert (report.findings, report.failed) == ((), 0), str(report)
+    (reason,) = report.unchecked
+    assert [fault for fault, _ in reason.faults] == [FAILED_STATEMENT[1]]
+    assert [line.kind for line in reason.story[-2:]] == ["fault", "step"]
+
+
+def test_findings_of_other_runs_are_kept_and_decide_the_exit_status():
+    report = explore(served(mails_and_pages_after_an_error), [ONE], start=tables)
+    assert [one.cause for one in report.findings] == [Cause.CALL_WITHOUT_KEY], str(report)
+    assert [one.cause for one in report.unchecked] == [Cause.REAL_CALL]
+    assert _exit_status([report]) == 1
+    assert total("shop", [report]).startswith("shop: 1 finding in 1 case, could not check 1 of 1 case, ")
+    assert [one.tag for one in ElementTree.fromstring(as_junit("shop", [report]))[0]] == ["failure", "error"]
