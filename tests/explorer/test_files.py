@@ -1,59 +1,345 @@
-"""A check changes no file or folder of the user's, in any of the ways that Python has for it."""
+"""A check changes no file or folder of the user's, in any of the ways that Python has for it, and still gives a verdict."""
 
+import glob
+import io
+import logging
 import os
 import shutil
+import sqlite3
 import tempfile
+import uuid
+import zipfile
+from contextlib import closing, contextmanager
+from os import remove
 from pathlib import Path
+from time import time
 
 import pytest
 
 from bothends import Service
 from bothends.explorer import explore
+from bothends.explorer.files.functions import Files
 from bothends.explorer.findings.causes import Cause
+from bothends.explorer.world.recorder import Recording
+from bothends.testing.guard import OutsideGuard
 from tests.explorer.planted.events import ONE, Paid
 
-CHANGES = {
-    "rmtree": lambda own: shutil.rmtree("uploads"),
-    "rmdir": lambda own: os.rmdir("empty"),
-    "mkdir": lambda own: os.mkdir("new"),
-    "rename a folder": lambda own: os.rename("uploads", "done"),
-    "move a folder away": lambda own: shutil.move("uploads", own.parent),
-    "replace": lambda own: own.replace("uploads/a"),
-    "move here": lambda own: shutil.move(own, "uploads/a"),
-    "truncate": lambda own: os.truncate("uploads/a", 0),
-    "link": lambda own: os.link(own, "new"),
-    "symlink": lambda own: os.symlink("uploads", "new"),
-    "remove a symlink": lambda own: os.remove("latest"),
-    "chmod a folder": lambda own: os.chmod("uploads", 0o500),
-}
-HARMLESS = {
-    "a folder that exists": lambda own: os.makedirs("uploads", exist_ok=True),
-    "temporary names": lambda own: own.rename(own.with_name("other")).chmod(0o600),
-    "a temporary folder": lambda own: (own.with_name("in").mkdir(), shutil.rmtree(own.with_name("in"))),
-    "a temporary file here": lambda own: tempfile.TemporaryFile(dir="uploads").close(),
-}
+
+def prepare(folder):
+    for name in ("uploads/old", "empty"):
+        (folder / name).mkdir(parents=True)
+    (folder / "uploads/a").write_text("the user's")
+    (folder / "uploads/old/b").write_text("older")
+    (folder / "latest").symlink_to("uploads")
+    (folder / "first").symlink_to(folder / "uploads/a")
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    """Is the working directory, with some files, which must be the same in the end."""
+    prepare(folder := tmp_path / "home")
+    with closing(sqlite3.connect(folder / "shop.db")) as db:
+        db.executescript("create table users (name, picture); insert into users values ('anna', '')")
+    monkeypatch.chdir(folder)
+    before = files()
+    yield folder
+    os.chdir(folder)
+    assert files() == before
 
 
 def files():
-    return {path: (path.lstat().st_mode, path.is_file() and path.read_text()) for path in Path().rglob("*")}
+    return {str(path): (path.lstat().st_mode, path.is_file() and path.read_bytes()) for path in Path().rglob("*")}
 
 
-@pytest.mark.parametrize("name", [*CHANGES, *HARMLESS])
-def test_files_and_folders_stay(name, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    for folder in ("uploads", "empty"):
-        Path(folder).mkdir()
-    Path("uploads/a").write_text("the user's")
-    Path("latest").symlink_to("uploads")
-    service, before = Service("files"), files()
+# The overlay behaves as the file system does
 
-    @service.consumer("files").handle(Paid)
-    def change(paid, ctx):
-        with tempfile.TemporaryDirectory() as folder:
-            (own := Path(folder, "own")).write_text("new")
-            (CHANGES | HARMLESS)[name](own)
 
-    report = explore(service, [ONE], budget=3)
-    assert files() == before
-    assert report.findings == ()
-    assert {reason.cause for reason in report.unchecked} == ({Cause.REAL_WRITE} if name in CHANGES else set())
+def appended(path, text="line\n"):
+    with open(path, "a") as file:
+        file.write(text)
+    return file.name
+
+
+def atomically(path):
+    with tempfile.NamedTemporaryFile("w", dir=os.path.dirname(path), delete=False) as file:
+        file.write("whole")
+    os.replace(file.name, path)
+
+
+def by_descriptor(folder):
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.close(os.open("new", os.O_CREAT | os.O_WRONLY, dir_fd=descriptor))
+        os.unlink("a", dir_fd=descriptor)
+        return sorted(os.listdir(descriptor))
+    finally:
+        os.close(descriptor)
+
+
+CHANGES = {
+    "write": lambda own: Path("uploads/new").write_text("new"),
+    "append": lambda own: appended("uploads/a"),
+    "append through links": lambda own: (appended("latest/a"), appended("first")),
+    "write bytes' names": lambda own: (appended(b"uploads/new"), sorted(os.listdir(b"uploads"))),
+    "write atomically": lambda own: atomically("uploads/a"),
+    "write without a folder": lambda own: appended("nowhere/new"),
+    "write below a file": lambda own: appended("uploads/a/new"),
+    "write a folder": lambda own: appended("uploads"),
+    "create what exists": lambda own: Path("uploads/a").touch(exist_ok=False),
+    "remove, imported by name": lambda own: remove("uploads/a"),
+    "remove twice": lambda own: (os.remove("uploads/a"), os.remove("uploads/a")),
+    "remove a link": lambda own: (os.remove("latest"), os.remove("first")),
+    "rmtree": lambda own: shutil.rmtree("uploads"),
+    "rmtree, and begin again": lambda own: (shutil.rmtree("uploads"), os.makedirs("uploads/x"), appended("uploads/x/a")),
+    "rmtree of nothing": lambda own: shutil.rmtree("nowhere", ignore_errors=True),
+    "copytree": lambda own: shutil.copytree("uploads", "copy"),
+    "rmdir": lambda own: os.rmdir("empty"),
+    "rmdir with files": lambda own: os.rmdir("uploads"),
+    "removedirs": lambda own: (os.remove("uploads/old/b"), os.removedirs("uploads/old")),
+    "mkdir twice": lambda own: (os.mkdir("new"), os.mkdir("new")),
+    "a folder that exists": lambda own: os.makedirs("uploads", exist_ok=True),
+    "rename a changed folder": lambda own: (appended("uploads/a"), os.remove("uploads/old/b"), os.rename("uploads", "done")),
+    "move a folder away": lambda own: os.listdir(shutil.move("uploads/old", own.parent)),
+    "move here": lambda own: shutil.move(own, "uploads/a"),
+    "truncate": lambda own: os.truncate("uploads/a", 3),
+    "link": lambda own: (os.link("uploads/a", "new"), appended("new")),
+    "symlink": lambda own: (os.symlink("uploads", "new"), os.readlink("new"), sorted(os.listdir("new"))),
+    "absolute symlink": lambda own: (os.symlink(os.path.abspath("uploads"), "new"), appended("new/a")),
+    "a loop of links": lambda own: (os.symlink("loop", "loop"), appended("loop")),
+    "chmod": lambda own: os.chmod("uploads/a", 0o600),
+    "descriptors": lambda own: by_descriptor("uploads"),
+    "a temporary file here": lambda own: tempfile.NamedTemporaryFile(dir="uploads").close(),
+    "a temporary file without a name": lambda own: (os.mkdir("new"), tempfile.TemporaryFile(dir="new").close()),
+    "a temporary folder here": lambda own: tempfile.TemporaryDirectory(dir="uploads").cleanup(),
+}
+
+
+def outcome(change):
+    with tempfile.TemporaryDirectory() as folder:
+        (own := Path(folder, "own")).write_text("new")
+        try:
+            result = change(own)
+        except OSError as error:
+            result = type(error), error.filename
+    walked = sorted((parent, sorted(folders), sorted(names)) for parent, folders, names in os.walk("."))
+    return result, files(), walked, sorted(glob.glob("*/*"))
+
+
+@contextmanager
+def overlaid():
+    stand_in = Files()
+    guard = OutsideGuard(strict=True)
+    with guard.up(), stand_in.installed():
+        stand_in.start(Recording({}), guard, (), set())
+        guard.begin()
+        yield
+        guard.end()
+    assert not guard.attempts
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_the_code_sees_what_the_file_system_would_show_and_files_stay(name, home):
+    with overlaid():
+        seen = outcome(CHANGES[name])
+    prepare(real := home.with_name("real"))
+    shutil.copy("shop.db", real)
+    os.chdir(real)
+    assert seen == outcome(CHANGES[name])
+
+
+# Verdicts
+
+
+def handled(action, **options):
+    service = Service("files")
+    service.consumer("files").handle(Paid)(lambda paid, ctx: action() and None)
+    return explore(service, [ONE], **options)
+
+
+def causes(report):
+    return [finding.cause for finding in (*report.findings, *report.unchecked)]
+
+
+def zipped():
+    with zipfile.ZipFile("export.zip", "w") as archive:
+        archive.writestr("a", str(os.times().elapsed))  # the real time
+
+
+def drafted():
+    Path(f"{uuid.uuid4()}.tmp").write_text("draft")
+    for draft in sorted(Path().glob("*.tmp"))[:1]:
+        draft.replace("uploads/a")
+
+
+@pytest.mark.parametrize(
+    "action",
+    [
+        lambda: Path("invoice").write_text("2.50"),
+        lambda: Path("invoice").write_text(f"2.50 at {time()}"),
+        lambda: Path("invoice").exists() or Path("invoice").write_text("2.50"),
+        lambda: atomically("uploads/a"),
+        zipped,
+        drafted,
+    ],
+    ids=["the same", "with the time", "unless it exists", "atomically", "an archive", "by a draft"],
+)
+def test_writing_the_same_path_again_is_harmless(action, home):
+    report = handled(action)
+    assert report.ok, str(report)
+    assert not any("same seed" in note for note in report.notes)
+
+
+@pytest.mark.parametrize(
+    ("action", "said"),
+    [
+        (lambda: appended("ledger"), "lines is 2 instead of 1"),
+        (lambda: appended("ledger", f"{time()}\n"), "lines is 2 instead of 1"),
+        (lambda: Path(f"uploads/{uuid.uuid4()}").write_text("2.50"), "changed files: one too many"),
+    ],
+    ids=["append", "append the time", "another name"],
+)
+def test_a_second_append_or_copy_is_found(action, said, home):
+    report = handled(action)
+    assert causes(report) == [Cause.FILE_TWICE]
+    assert said in str(report)
+    assert "calls file." in str(report)
+
+
+@pytest.mark.parametrize("name", ["uploads/ledger", "uploads", "*/led*", "changed files"])
+def test_a_path_can_be_ignored(name, home):
+    report = handled(lambda: appended("uploads/ledger"), ignore=[name])
+    assert report.ok, str(report)
+    assert f"what is ignored ({name})" in report.not_tried
+
+
+def sql(statement):
+    with closing(sqlite3.connect("shop.db")) as db, db:
+        return db.execute(statement).fetchall()
+
+
+def mark_and_write():
+    if sql("update users set picture = 'a.png' where picture = '' returning name"):
+        Path("a.png").write_bytes(b"\x89PNG")
+
+
+def write_and_mark():
+    Path("a.png").write_bytes(b"\x89PNG")
+    sql("update users set picture = 'a.png'")
+
+
+def delete_and_commit():
+    with closing(sqlite3.connect("shop.db")) as db, db:
+        db.execute("delete from users")
+        Path("uploads/a").unlink(missing_ok=True)
+
+
+def commit_and_delete():
+    sql("delete from users")
+    shutil.rmtree("uploads", ignore_errors=True)
+
+
+def lock_and_write():
+    if not os.path.exists("job.lock"):
+        Path("job.lock").touch()
+        try:
+            write_and_mark()
+        finally:
+            os.remove("job.lock")
+
+
+@pytest.mark.parametrize(
+    ("function", "found"),
+    [
+        (mark_and_write, [Cause.MARKED_EARLY]),
+        (write_and_mark, []),
+        (delete_and_commit, [Cause.BEFORE_COMMIT]),
+        (commit_and_delete, []),
+        (lock_and_write, [Cause.MARKED_EARLY]),
+    ],
+)
+def test_a_lost_file_an_early_delete_and_a_stale_lock_are_found(function, found, home):
+    report = explore(function, [()])
+    assert causes(report) == found, str(report)
+
+
+def test_an_invariant_reads_the_files_of_its_run(home):
+    def is_there():
+        assert Path("a.png").read_bytes() == b"\x89PNG"
+
+    report = explore(write_and_mark, [()], invariant=is_there)
+    assert report.ok, str(report)
+    assert "changes of files go to a scratch folder: a.png" in report.notes
+
+
+def library(name):
+    """Returns a function of an installed library, which appends to a file."""
+    names = {"__name__": name}
+    code = "def keep(path):\n    with open(path, 'a') as file:\n        file.write('line\\n')"
+    exec(compile(code, f"/lib/site-packages/{name}.py", "exec"), names)
+    return names["keep"]
+
+
+@pytest.mark.parametrize(
+    ("keep", "folder", "found"),
+    [
+        (library("sdk"), ".config", []),
+        (library("diskcache"), "uploads", []),
+        (library("storage"), "uploads", [Cause.FILE_TWICE]),
+        (appended, ".config", [Cause.FILE_TWICE]),
+    ],
+)
+def test_what_a_library_keeps_for_itself_is_no_step_and_no_difference(keep, folder, found, home):
+    report = handled(lambda: (os.makedirs(folder, exist_ok=True), keep(f"{folder}/own")))
+    assert causes(report) == found
+    assert any("scratch folder" in note for note in report.notes) == bool(found)
+
+
+def test_a_folder_that_an_import_has_made_is_there_in_later_runs(home, tmp_path, monkeypatch):
+    (tmp_path / "makes_a_folder.py").write_text("import os\nos.makedirs('exports/today')")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def export():
+        __import__("makes_a_folder")
+        Path("exports/today/a").write_text("a")
+
+    report = explore(export, [()])
+    assert report.ok, str(report)
+
+
+def test_a_log_is_really_written(home, tmp_path):
+    def log():
+        with closing(logging.FileHandler(tmp_path / "log")) as handler:
+            handler.handle(logging.makeLogRecord({"msg": "reserved"}))
+
+    assert handled(log, budget=3).ok
+    assert (tmp_path / "log").read_text().startswith("reserved")
+
+
+def test_what_gets_past_the_stand_in_or_is_too_large_is_refused(home, monkeypatch):
+    monkeypatch.setattr("bothends.explorer.files.overlay.ENTRIES_MAX", 2)
+    assert causes(handled(lambda: io.FileIO("uploads/a", "w"))) == [Cause.REAL_WRITE]
+    assert causes(handled(lambda: shutil.rmtree("uploads"))) == [Cause.REAL_WRITE]
+
+
+def test_django_s_storage_saves_a_second_copy_unless_it_overwrites(lite):
+    code = """
+        import django
+        from django.conf import settings
+        from django.core.files.base import ContentFile
+        from django.core.files.storage import FileSystemStorage
+        from PIL import Image
+
+        settings.configure()
+        django.setup()
+
+        def save():
+            storage = FileSystemStorage("media", directory_permissions_mode=0o755, allow_overwrite=False)
+            picture = ContentFile(b"")
+            Image.new("RGB", (4, 3)).save(picture, "png")
+            assert Image.open(storage.path(storage.save("2030/a.png", picture))).size == (4, 3)
+    """
+    lite.write("pictures.py", code)
+    assert lite.check("pictures:save") == ["file_twice"]
+    lite.write("pictures.py", code, {"allow_overwrite=False": "allow_overwrite=True"})
+    assert lite.check("pictures:save") == []
+    assert not (lite.path / "media").exists()

@@ -54,7 +54,7 @@ def test_temporary_names_in_a_folder_of_the_users_are_removed(tmp_path):
     (tmp_path / "kept").touch()
     report = explored(export)
     assert [path.name for path in tmp_path.iterdir()] == ["kept"]
-    assert report.notes == (f"files that the code leaves in {tmp_path} are removed, and not compared",)
+    assert report.notes == (f"files that the code leaves in {tmp_path} under names of tempfile are not compared",)
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
 import logging
-import smtplib
 import socket
 import sqlite3
 import subprocess
@@ -83,10 +83,10 @@ def the_one(report: Report, cause: Cause, said: str) -> None:
     assert "# here" in Path(__file__).read_text().splitlines()[finding.where.line - 1]
 
 
-def test_a_mail_is_refused_and_found(server: Server) -> None:
+def test_a_connection_is_refused_and_found(server: Server) -> None:
     def action(paid: Paid, ctx: Context[Any]) -> None:
         try:
-            smtplib.SMTP("127.0.0.1", server.port)  # here
+            socket.create_connection(("127.0.0.1", server.port))  # here
         except OSError:
             return  # fire and forget
 
@@ -187,9 +187,9 @@ def test_another_sqlite_database_of_a_coroutine_is_refused_and_found(tmp_path: P
     assert not (tmp_path / "neighbour.db").exists()
 
 
-def test_a_file_and_a_process_are_refused_and_found(tmp_path: Path) -> None:
+def test_a_raw_file_and_a_process_are_refused_and_found(tmp_path: Path) -> None:
     def write(paid: Paid, ctx: Context[Any]) -> None:
-        (tmp_path / "invoice.txt").write_text("2.50")  # here
+        io.FileIO(tmp_path / "invoice.txt", "w")  # here
 
     def start(paid: Paid, ctx: Context[Any]) -> None:
         subprocess.run(["touch", str(tmp_path / "invoice.txt")])  # here

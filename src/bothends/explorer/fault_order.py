@@ -9,6 +9,7 @@ from typing import NamedTuple
 from bothends.explorer.world.boundaries import FAULTS, RELAY, Boundary, Fault, Kind
 from bothends.explorer.world.meetings import AFTERWARDS, GETS
 from bothends.explorer.world.statements import touches_timer
+from bothends.testing.stand_ins import Effect
 
 __all__ = ["Candidate", "pairs", "singles"]
 
@@ -58,6 +59,9 @@ def _faults(boundary: Boundary) -> Iterator[Fault]:
         yield Fault.CRASH_AFTER
     if boundary.call is not None and boundary.call.scope and boundary.durable:
         yield Fault.STATUS_504
+    if boundary.call is not None and boundary.call.effect is Effect.FILE:  # no answer gets lost, and a full disk can delete
+        yield from () if boundary.call.name == "file.delete" else (Fault.FAILS,)
+        return
     for fault in FAULTS[boundary.kind]:
         if boundary.kind is not Kind.SQL or boundary.users:
             yield fault

@@ -19,6 +19,7 @@ from typing import Any
 
 from bothends.explorer import databases
 from bothends.explorer.databases.saved_states import SavedState
+from bothends.explorer.files.functions import Files
 from bothends.explorer.functions.project import Project
 from bothends.explorer.loops.code import OwnCode, OwnRun
 from bothends.explorer.loops.sqlite import OwnSqlite, files_of
@@ -38,7 +39,6 @@ from bothends.testing.clients import watched
 from bothends.testing.databases import memory_url
 from bothends.testing.guard import OutsideGuard, Where, is_users
 from bothends.testing.http import http_answered
-from bothends.testing.leftovers import remove
 from bothends.testing.opened import open_now
 from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import WATCHING
@@ -84,12 +84,13 @@ class Simulation:
     then: Callable[[], object] | None = None
     stand_ins: Sequence[object] = ()
     ignore: Sequence[str] = ()
-    """Tables, columns and calls that are not compared."""
+    """Tables, columns, calls and paths that are not compared."""
     jobs: list[Consumer] = field(default_factory=list)
     """The scheduled jobs that run. ``prepare`` adds them."""
     start_s: float = EPOCH_S
     clock: Clock = field(default_factory=Clock)
     recording: Recording = field(default_factory=lambda: Recording({}))
+    files: Files = field(default_factory=Files)
 
     guard: OutsideGuard = field(init=False)
     open_before: Sequence[str] = field(init=False, default=())
@@ -125,6 +126,7 @@ class Simulation:
         token = uuid.uuid4().hex[:16]  # made before random numbers are controlled, so that no two explorations share a database
         url = self.url or memory_url()
         self.open_before = open_now()
+        libraries.ask_platform()
         if project is not None:
             functions += [self.invariant, *project.roots()]
             self.open_before = [place for place in self.open_before if not project.has_moved(place)]
@@ -173,6 +175,7 @@ class Simulation:
             if self.framework is not None:
                 stack.enter_context(self.framework.moved_to(url))
             stack.enter_context(libraries.standing_in(lambda: self.recording))
+            stack.enter_context(self.files.installed())
             if self.own is not None and importlib.util.find_spec("confluent_kafka") is not None:
                 from bothends.explorer.loops.kafka import standing_in
 
@@ -247,6 +250,7 @@ class Simulation:
         for port, state in self._states:
             port.put(state)
         WATCHING.now = outside = OutsideWorld(recording)
+        changes = self.files.start(recording, self.guard, self.ignore, self.ignored)
         run = Run(self, recording, outside, published, min(noise_s, A_MOMENT_S))
         if published is not None:
             self._chance.setstate(published.chance)
@@ -268,8 +272,10 @@ class Simulation:
         run.close()
         WATCHING.now = None
         violation = None if runaway or recording.is_moot else self._ask_invariant()
-        self.littered |= dict.fromkeys(remove(self.guard.made))
+        self.files.stop()
+        self.littered |= dict.fromkeys(changes.littered())
         saved_state = run.saved_state()
+        changes.save(saved_state)
         saved_state.days = self.clock.days()
         self.ignored.update(filter(saved_state.leave_out, self.ignore))
         return Ending(recording, saved_state, violation, runaway)

@@ -27,7 +27,18 @@ from bothends.config.urls import normal_database
 from bothends.stores.sqlite.connection import location
 from bothends.testing.leftovers import Job
 
-__all__ = ["GUARDS", "Action", "Attempt", "OutsideGuard", "OutsideRefused", "Where", "is_users", "sqlite_file"]
+__all__ = [
+    "GUARDS",
+    "WRITING",
+    "Action",
+    "Attempt",
+    "OutsideGuard",
+    "OutsideRefused",
+    "Where",
+    "is_logging",
+    "is_users",
+    "sqlite_file",
+]
 
 _LIBRARIES = tuple({sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")})
 _PACKAGE = str(Path(__file__).parents[1])
@@ -39,7 +50,7 @@ _JOIN_S = 1.0
 """Seconds to wait for a thread that a handler started and did not join."""
 _NUMBER = re.compile(r"(?<=^Thread)-\d+")
 """The part of a thread's name that differs from run to run."""
-_WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
+WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
 
 
 class OutsideRefused(ConnectionError):
@@ -137,7 +148,7 @@ class OutsideGuard:
         self.is_disturbed = False
         """Whether the run has a fault, whose error may rightly leave jobs in a pool."""
         self.made: list[str] = []
-        """The names that ``tempfile`` has made for handlers in folders of the user's."""
+        """The names that ``tempfile`` has made for handlers in folders of the user's. They are in the explorer's overlay."""
         self.attempts: dict[Attempt, None] = {}
         self.unrelated: dict[str, None] = {}
         """Refused actions of threads that no handler is known to use, such as an exporter of metrics, in words."""
@@ -175,7 +186,7 @@ class OutsideGuard:
 
     def refuse(self, action: Action, text: str, advice: str) -> NoReturn:
         """Raises OutsideRefused, and records the action and the line that caused it."""
-        if self._works_for_handlers():
+        if self.works_for_handlers():
             self.note(action, text, advice, _users_line())
         elif len(self.unrelated) < _ATTEMPTS_MAX:
             self.unrelated.setdefault(text.removesuffix(","))
@@ -190,7 +201,7 @@ class OutsideGuard:
         """Returns whether this thread runs the handlers, or was started for them."""
         return threading.current_thread() in self._threads
 
-    def _works_for_handlers(self) -> bool:
+    def works_for_handlers(self) -> bool:
         """Returns whether handlers are responsible for what this thread does now. That includes older threads while they run
         the user's code or a job of a thread pool."""
         return self.is_own_thread() or any(
@@ -230,16 +241,22 @@ class OutsideGuard:
 
     def _change(self, path: Any) -> None:
         name = os.path.realpath(os.fsdecode(path))
-        if not (name.startswith(("/dev/", "/proc/", *self._temporary)) or "__pycache__" in name or _logs()):
+        if not (name.startswith(("/dev/", "/proc/")) or self.is_temporary(name) or "__pycache__" in name or is_logging()):
             kind = "folder" if os.path.isdir(name) else "file"
             self.refuse(Action.WRITE, f"a change of the {kind} {os.fsdecode(path)}", _RECORDED)
 
     def temporary(self, path: Any) -> None:
-        """Allows writes to a name that ``tempfile`` has made, since only this process uses it."""
+        """Allows writes to a name that ``tempfile`` has made, since only this process uses it. In the explorer,
+        a handler's name must be in the system's folder for such files."""
         name = os.path.realpath(os.fsdecode(path))
-        self._temporary.add(name)
-        if self.strict and self._running and os.path.dirname(name) != self._system_folder and not os.path.lexists(name):
+        if self.strict and self._running and os.path.dirname(name) != self._system_folder and not self.is_temporary(name):
             self.made.append(name)
+        else:
+            self._temporary.add(name)
+
+    def is_temporary(self, resolved: str) -> bool:
+        """Returns whether a path may be written because ``tempfile`` has made it, or a folder above it."""
+        return resolved.startswith(tuple(self._temporary))
 
     def open_sqlite(self, database: Any) -> None:
         name = os.fsdecode(database)
@@ -280,7 +297,7 @@ class OutsideGuard:
 
     def started(self, one: threading.Thread | asyncio.Task[Any] | Job) -> None:
         """Notes that this thread starts ``one``."""
-        if isinstance(one, threading.Thread) and self.is_up() and self._works_for_handlers():
+        if isinstance(one, threading.Thread) and self.is_up() and self.works_for_handlers():
             self._threads.add(one)
         if self._running and (where := _asking()) is not None:
             self._running[self._innermost()][1].append((one, where))
@@ -346,7 +363,7 @@ def _asking() -> Where | None:
     return None
 
 
-def _logs() -> bool:
+def is_logging() -> bool:
     """Returns whether the file is opened by ``logging``. Log files are no effect of a handler."""
     for frame in _frames():
         if is_users(frame.f_code.co_filename):
@@ -366,7 +383,7 @@ def _connect(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
 
 def _open(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
     path, _, flags = arguments
-    if flags & _WRITING:
+    if flags & WRITING:
         guard.write(path)
 
 
@@ -378,6 +395,11 @@ def _run(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
 def _change(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
     if not _is_relative(arguments):
         guard.write(arguments[0])
+
+
+def _link(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+    if not guard.strict:  # else ``change_entry`` checks the link itself, and not its target
+        _change(guard, arguments)
 
 
 def _is_relative(arguments: tuple[Any, ...]) -> bool:
@@ -401,7 +423,8 @@ _HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
     "sqlite3.connect": lambda guard, arguments: guard.open_sqlite(arguments[0]),
     "tempfile.mkstemp": lambda guard, arguments: guard.temporary(arguments[0]),
     "tempfile.mkdtemp": lambda guard, arguments: guard.temporary(arguments[0]),
-    **dict.fromkeys(("os.remove", "os.rename", "os.rmdir", "os.truncate", "os.link", "os.symlink", "shutil.rmtree"), _change),
+    **dict.fromkeys(("os.remove", "os.rename", "os.rmdir", "os.truncate", "os.link", "shutil.rmtree"), _change),
+    "os.symlink": _link,
     **dict.fromkeys(
         ("subprocess.Popen", "os.system", "os.posix_spawn", "os.spawn", "os.exec", "os.fork", "os.forkpty", "pty.spawn"), _run
     ),

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import ctypes
-import os
-import shutil
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from typing import Any
 
-__all__ = ["Job", "remove"]
+__all__ = ["Job"]
 
 
 class _Ended(BaseException):
@@ -52,14 +50,3 @@ class Job:
             self._is_ended = True
             if self._thread is not None:
                 ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(self._thread), ctypes.py_object(_Ended))
-
-
-def remove(made: list[str]) -> list[str]:
-    """Empties the list, removes those of its files and folders that are still there, and returns where they were."""
-    folders = []
-    for name in made:
-        if os.path.lexists(name):
-            shutil.rmtree(name) if os.path.isdir(name) else os.remove(name)
-            folders.append(os.path.dirname(name))
-    made.clear()
-    return folders

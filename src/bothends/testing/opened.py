@@ -20,7 +20,7 @@ except ImportError:
 else:
     _WINDOWS = False
 
-__all__ = ["open_now"]
+__all__ = ["open_now", "path_of"]
 
 _SQLITE = b"SQLite format 3\0"
 _STANDARD = 3
@@ -55,12 +55,13 @@ def _place(fd: int, files: set[int]) -> Iterator[str]:
                 if copy.family in (socket.AF_INET, socket.AF_INET6):
                     yield "{}:{}".format(*copy.getpeername()[:2])
         elif stat.S_ISREG(kind) and fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY:
-            path = _path(fd)
+            path = path_of(fd)
             if os.path.exists(path) and (fd in files or os.pread(fd, len(_SQLITE), 0) == _SQLITE):  # not deleted
                 yield path
 
 
-def _path(fd: int) -> str:
+def path_of(fd: int) -> str:
+    """Returns the path of an open file or folder."""
     if sys.platform == "darwin":
         return os.fsdecode(fcntl.fcntl(fd, fcntl.F_GETPATH, bytes(1024)).rstrip(b"\0"))
     return os.readlink(f"/proc/self/fd/{fd}")

@@ -28,6 +28,7 @@ __all__ = [
     "RecordedPort",
     "Role",
     "Watcher",
+    "make_call",
     "recorded",
 ]
 
@@ -62,6 +63,7 @@ class Effect(enum.Enum):
     LAST_IF_SEEN = "as LAST, if the stand-in's data shows that a repetition changes nothing"
     ONCE = "equal ones count once, since their receiver must expect copies"
     NONE = "it is not compared"
+    FILE = "it changes a file, and the files are compared in its place"
 
 
 class Role(enum.Enum):
@@ -118,6 +120,12 @@ class _Watching:
 
 
 WATCHING = _Watching()
+
+
+def make_call(call: OutsideCall, do: Callable[[], Any] = lambda: None) -> Any:
+    """Returns ``do()``, which is recorded as ``call`` if a handler runs."""
+    watcher = WATCHING.now
+    return watcher.call(call, do) if watcher is not None and watcher.is_handling() else do()
 
 
 class RecordedPort:

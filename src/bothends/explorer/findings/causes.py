@@ -7,6 +7,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
 from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, Difference, Masks
+from bothends.explorer.files.changes import only_files_are_doubled
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
 from bothends.explorer.findings.verdict import Verdict, processed
 from bothends.explorer.simulations import Ending
@@ -111,6 +112,11 @@ class Cause(enum.Enum):
         "an outside call gets another idempotency key on each run, so the other side takes it for another one",
         'derive the key from the event: `gateway.charge(order, idempotency_key=f"charge-{ctx.message.id}")`; in a loop, add '
         "each item's number, since calls with one key count as one",
+    )
+    FILE_TWICE = (
+        "a file is appended to again, or saved under a second name, when the message is run again",
+        "write the whole file, under a name that is the same in every attempt (Django's storage needs `allow_overwrite=True`); "
+        "if a copy does no harm, name the file or its folder with --ignore",
     )
     CALL_LOST = (
         "an outside call is not made although the message counts as done",
@@ -288,6 +294,8 @@ def cause_of(evidence: Evidence) -> Cause:
     for difference in verdict.differences:
         if (found := of_outside(evidence, difference)) is not None:
             return found
+    if only_files_are_doubled(verdict.differences):
+        return Cause.FILE_TWICE
     if faults == {Fault.REORDER}:
         return Cause.ORDER
     if Fault.DELAYED_COPY in faults and not evidence.duplicate_fails:

@@ -93,6 +93,9 @@ class Found:
         guilty = []
         if self.cause in OF_CALLS:
             guilty = [b for b in usual if b.call is not None and f"call {b.call.name}" in tables]
+        elif self.cause is Cause.FILE_TWICE:
+            writing = [b for b in usual if b.call is not None and b.call.name in ("file.append", "file.write")]
+            guilty = [b for b in writing if b.number == struck.number] or writing
         elif self.cause is Cause.MARKED_EARLY:
             before = recording.boundaries[: struck.number + evidence.plan[struck.number].is_crash]
             guilty = [b for b in before if b.message == struck.message and (is_effect(b) or b.call is not None)][-1:]

@@ -11,6 +11,7 @@ from bothends.explorer.simulations import Ending, Simulation
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
 from bothends.explorer.world.boundaries import Kind
 from bothends.explorer.world.meetings import AFTERWARDS
+from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
 from bothends.testing.stand_ins import Effect
@@ -35,6 +36,9 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
         yield f"{name} acknowledges first (at_most_once): it may lose messages, so it is not disturbed"
     for name in simulation.memory.lasting:
         yield f"{name} is a generator that had begun when it was imported: it goes on from run to run"
+    calls = [b.call for b in undisturbed.recording.boundaries if b.call is not None]
+    if paths := [shown("path", path) for call in calls if call.effect is Effect.FILE for _, path in call.arguments]:
+        yield f"changes of files go to a scratch folder: {listed(paths)}"
     keyed = [b for b in undisturbed.recording.boundaries if b.call is not None and b.call.key and not b.call.doubtful]
     messages: dict[object, set[str]] = {}
     for b in keyed:
@@ -54,9 +58,9 @@ def closing_notes(simulation: Simulation) -> Iterator[str]:
     """Yields what is known only after all runs."""
     for name in simulation.ignore:
         if name not in simulation.ignored:
-            yield f"{name} is ignored, but no table, column or call has that name; write it as a finding does"
+            yield f"{name} is ignored, but no table, column, call or file has that name; write it as a finding does"
     if simulation.littered:
-        yield f"files that the code leaves in {listed(simulation.littered)} are removed, and not compared"
+        yield f"files that the code leaves in {listed(simulation.littered)} under names of tempfile are not compared"
     if unrelated := simulation.guard.unrelated:
         yield (
             f"refused in a library's thread that ran before the check began: {listed(unrelated)}. If a handler gives that "
@@ -103,7 +107,7 @@ def not_tried(
     calls = [b.call for b in recording.boundaries if b.kind is Kind.CALL and b.call is not None]
     if queued := [call.name for call in calls if call.effect is Effect.ONCE]:
         yield f"the receivers of {listed(queued)}, which may get copies"
-    if any(call.effect is not Effect.ONCE for call in calls):
+    if any(call.effect not in (Effect.ONCE, Effect.FILE) for call in calls):
         yield "other answers from outside, such as a refusal"
     if any(call.name.endswith(".incr") and call.effect is Effect.NONE for call in calls):
         yield "counters in the cache, which a retry raises again"

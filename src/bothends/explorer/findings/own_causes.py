@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from bothends.explorer.databases.saved_states import ERRORS
+from bothends.explorer.files.changes import FILES, only_files_are_doubled
 from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.causes import Cause, Evidence, of_attempts, of_fault, of_outside, remembers
 from bothends.explorer.findings.remedies import remedy_for
@@ -19,6 +20,8 @@ from bothends.testing.stand_ins import Effect
 __all__ = ["own_cause_of", "without_faults"]
 
 _GETS = (Kind.RECEIVE, Kind.POLL)
+_OUTSIDE = ("call ", FILES)
+"""Begin the names of the tables that no rollback undoes."""
 
 
 def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
@@ -88,6 +91,8 @@ def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
         if is_outside and len(difference.surplus) > len(difference.missing):
             found = of_outside(evidence, difference) or Cause.OTHER
             return Cause.NEW_IDENTITY if difference.table in repeatable and found is not Cause.BEFORE_COMMIT else found
+    if only_files_are_doubled(verdict.differences):
+        return Cause.FILE_TWICE
     return _of_second_run(evidence, code.is_plain) if _has_copies(evidence) else _of_loss(evidence, struck)
 
 
@@ -123,7 +128,7 @@ def _of_loss(evidence: Evidence, struck: Boundary) -> Cause:
 
 def _of_second_run(evidence: Evidence, is_plain: bool) -> Cause:
     differences = evidence.verdict.differences
-    if differences and all(d.table.startswith("call ") and not d.surplus for d in differences) and not is_plain:
+    if differences and all(d.table.startswith(_OUTSIDE) and not d.surplus for d in differences) and not is_plain:
         return Cause.CALL_LOST
     own = [b for b in evidence.undisturbed.recording.boundaries if b.consumer == evidence.own]
     commits: Counter[str] = Counter()
@@ -134,7 +139,7 @@ def _of_second_run(evidence: Evidence, is_plain: bool) -> Cause:
             commits[b.message] += 1
             has_written = False
     has_several = max(commits.values(), default=0) > 1
-    if is_plain and _skips(evidence) and (not has_several or any(d.table.startswith("call ") for d in differences)):
+    if is_plain and _skips(evidence) and (not has_several or any(d.table.startswith(_OUTSIDE) for d in differences)):
         return Cause.MARKED_EARLY
     if has_several:
         return Cause.OTHER_TRANSACTION

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import platform
 import sys
 import time
 from collections import OrderedDict
@@ -15,33 +16,36 @@ from contextlib import contextmanager
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from bothends.explorer.world.mail import answer_smtp, send_django_mail_by_smtp
 from bothends.explorer.world.recorder import Recording, Runaway
 from bothends.testing.patches import Put, replacing
-from bothends.testing.stand_ins import WATCHING, CallFailed, Effect, OutsideCall, Role
+from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
 
-__all__ = ["standing_in"]
+__all__ = ["ask_platform", "standing_in"]
 
 _RETRIES_MAX = 20
 _SOON_S = 60.0
 """Seconds of a task's ``countdown`` within which it may start before a slow commit."""
 
 
+def ask_platform() -> None:
+    """Makes ``platform`` run the program whose answer it remembers, since SDKs put that into their requests."""
+    platform.processor()
+
+
 @contextmanager
 def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
     with replacing() as put:
+        answer_smtp(put)
+        put(platform, "_syscmd_file", lambda target, default="": default)  # ``architecture`` does without the program ``file``
         if "celery" in sys.modules:
             _celery(put, recording)
         if "faststream" in sys.modules:
             _faststream(put)
         if "django.conf" in sys.modules and sys.modules["django.conf"].settings.configured:
             _django_cache(put, recording)
-            _django_mail(put)
+            send_django_mail_by_smtp(put)
         yield
-
-
-def _made(call: OutsideCall, do: Callable[[], Any] = lambda: None) -> Any:
-    watcher = WATCHING.now
-    return watcher.call(call, do) if watcher is not None and watcher.is_handling() else do()
 
 
 def _shown(values: Mapping[Any, Any]) -> tuple[tuple[str, str], ...]:
@@ -70,7 +74,7 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
         shown = _shown({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
         shown += _shown({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
         is_soon = task is not None and not options.get("eta") and (options.get("countdown") or 0) < _SOON_S
-        _made(
+        make_call(
             OutsideCall(
                 f"{name.rpartition('.')[2]}.delay",
                 None,
@@ -108,7 +112,7 @@ def _faststream(put: Put) -> None:
         for body in command.batch_bodies:
             fields = body.model_dump() if hasattr(body, "model_dump") else body
             shown = _shown(fields if isinstance(fields, Mapping) else {"body": fields})
-            _made(OutsideCall(f"publish to {command.destination}", None, shown, False, effect=Effect.ONCE))
+            make_call(OutsideCall(f"publish to {command.destination}", None, shown, False, effect=Effect.ONCE))
 
     for module, name in (("broker.pub_base", "BrokerPublishMixin"), ("endpoint.publisher.usecase", "PublisherUsecase")):
         if owner := getattr(sys.modules.get(f"faststream._internal.{module}"), name, None):  # else the guard refuses it
@@ -135,7 +139,7 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
                 cache._markers.add(key)
             is_marker = key in cache._markers
             values = {"key": key} | ({"value": arguments[0]} if verb == "set" and arguments else {})
-            return _made(
+            return make_call(
                 OutsideCall(
                     f"{cache._name}.{verb}",
                     None,
@@ -167,21 +171,3 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
         return made.setdefault(recording(), {}).setdefault(alias, Cache(alias))
 
     put(CacheHandler, "__getitem__", cache_of)
-
-
-def _django_mail(put: Put) -> None:
-    from django.core import mail
-    from django.core.mail.backends.base import BaseEmailBackend
-
-    class Backend(BaseEmailBackend):
-        def send_messages(self, email_messages: Any) -> int:
-            for sent, one in enumerate(email_messages):
-                try:
-                    _made(OutsideCall("send_mail", None, _shown({"to": one.recipients(), "subject": one.subject}), False))
-                except CallFailed:
-                    if not self.fail_silently:
-                        raise
-                    return sent
-            return len(email_messages)
-
-    put(mail, "get_connection", lambda backend=None, fail_silently=False, **_: Backend(fail_silently))

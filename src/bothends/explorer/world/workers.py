@@ -459,7 +459,7 @@ class ExploredIntake:
         if called is not None and called.error is not None:
             refused = isinstance(called.error, (Permanent, Transient, *self.consumer.retry.permanent))
             self._raised |= dict.fromkeys(labels, (self._recording.line_of(called.error), refused))
-        elif called is not None:
+        elif called is not None and not self._recording.dead:
             for label in labels:
                 self._recording.message = label
                 self._recording.note("ran", "ran")

@@ -1,0 +1,1 @@
+"""Stands in for the file system: the checked code changes a scratch folder that lies over the user's files."""

@@ -1,0 +1,206 @@
+"""Makes the changes of files steps of a run, and describes the files at its end for comparison."""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+import re
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from types import FrameType
+
+from bothends.explorer.databases.saved_states import MASKED, Difference, Row, SavedState
+from bothends.explorer.files.overlay import Overlay
+from bothends.explorer.world.boundaries import Crash, Fault, Kind
+from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.report_values import shown
+from bothends.testing.guard import OutsideGuard, is_logging, is_users
+from bothends.testing.stand_ins import Effect, OutsideCall, Role
+
+__all__ = ["FILES", "Changes", "only_files_are_doubled"]
+
+FILES = "changed files"
+"""The name of the table in a saved state."""
+_COLUMNS = ("path", "content", "lines")
+_DELETED = "‹deleted›"
+_PASSING = re.compile(r"(\.(tmp|temp|part|partial|lock|pid)|~)$")
+"""Files that serve a write. A crash may leave them behind."""
+_OWN_FOLDER = re.compile(r"^\.|^caches?$|[-_]cache$|^(site|dist)-packages$", re.IGNORECASE)
+_OWN_MODULE = re.compile("cache|session|telemetry")
+"""Where libraries keep files for themselves, and the modules that do nothing else."""
+_EXPLORER = os.path.dirname(os.path.dirname(__file__))
+_TEXT_MAX = 10_000_000
+"""Bytes of a file that are compared, besides its size."""
+
+
+class Changes:
+    """The changes of one run. ``ignore`` has paths, folders and patterns; ``ignored`` gets those of them that apply."""
+
+    def __init__(
+        self, overlay: Overlay, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]
+    ) -> None:
+        self._overlay = overlay
+        self._recording = recording
+        self._guard = guard
+        self._ignore = ignore
+        self._ignored = ignored
+        self._home = os.getcwd()
+        self._authors: dict[str, tuple[str, str]] = {}
+        """The consumer and the message that have last changed each path as part of their work."""
+        self._appended: set[str] = set()
+
+    def is_work(self, path: str) -> bool:
+        """Returns whether a change that is made now belongs to the work of the checked code.
+
+        That leaves out what a module does when it is imported, logs, and what a library keeps for itself.
+        """
+        if not self._recording.running or is_logging():
+            return False
+        frames = list(_callers())
+        if any(frame.f_code.co_filename.startswith("<frozen importlib") for frame in frames):
+            return False
+        author = next((frame for frame in frames if not _is_standard(frame)), None)
+        if author is None or is_users(author.f_code.co_filename):
+            return True
+        below = os.path.relpath(path, os.path.commonpath([path, self._home]))
+        is_in_own_folder = any(map(_OWN_FOLDER.search, below.split("/")[:-1])) or path.startswith(_user_folders())
+        return not (is_in_own_folder or _OWN_MODULE.search(author.f_globals.get("__name__", "")))
+
+    def step(self, verb: str, *paths: str) -> None:
+        """Records that the code will ``write``, ``append`` to, ``rename`` or ``delete`` a path. Raises the planned error.
+
+        After a planned crash the code goes on to its next step, since it fills a file only after it has opened it.
+        """
+        named = [path for path in paths if not self._is_temporary(path) and not self._is_ignored(path)]
+        if not named or not self.is_work(named[-1]):
+            return
+        if verb == "rename" and len(named) == 1:
+            verb = "write" if named[0] == paths[-1] else "delete"
+        arguments = tuple(zip(("path", "to"), map(self._relative, named), strict=False))
+        recording = self._recording
+        author = (recording.consumer, recording.message)
+        is_lost = verb == "delete" and self._authors.get(named[0]) != author and not _PASSING.search(named[0])
+        role = Role.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
+        call = OutsideCall(f"file.{verb}", None, arguments, False, effect=Effect.FILE, role=role)
+        given = ", ".join(f"{name}={shown(name, value)}" for name, value in arguments)
+        fault = recording.arrive(Kind.CALL, f"{call.name}({given})", users=True, durable=True, call=call)
+        if fault is Fault.FAILS:
+            raise OSError(errno.ENOSPC, "the disk is full (made by the crash explorer)")
+        self._authors |= dict.fromkeys(named, author)
+        if verb == "append":
+            self._appended.update(named)
+        if fault is Fault.CRASH_AFTER:
+            with suppress(Crash):
+                recording.die()
+
+    def _is_temporary(self, path: str) -> bool:
+        """Returns whether ``tempfile`` has made the name, which differs in each run."""
+        return self._guard.is_temporary(path) or path.startswith(tuple(self._guard.made))
+
+    def _is_ignored(self, path: str) -> bool:
+        for name in self._ignore:
+            pattern = os.path.normpath(name)
+            if any(fnmatchcase(one, pattern) or fnmatchcase(one, f"{pattern}/*") for one in (path, self._relative(path))):
+                self._ignored.add(name)
+                return True
+        return False
+
+    def _relative(self, path: str) -> str:
+        return path.removeprefix(f"{self._home}/")
+
+    # The end of the run
+
+    def save(self, saved_state: SavedState) -> None:
+        """Adds the files that the code's work has changed, if there are any."""
+        if rows := list(self._rows()):
+            saved_state.put(FILES, _COLUMNS, rows)
+
+    def _rows(self) -> Iterator[Row]:
+        for path in self._overlay.touched():
+            if not self._has_author(path) or self._is_temporary(path) or _PASSING.search(path):
+                continue
+            before = _read(path)
+            after = _read(self._overlay.locate(path))
+            if after == before:
+                continue
+            is_appended = path in self._appended
+            lines = str(after[1].count(b"\n")) if after is not None and is_appended else "None"
+            yield self._relative(path), _described(after, is_new=before is None and not is_appended), lines
+
+    def _has_author(self, path: str) -> bool:
+        while path and path not in self._authors:
+            path = path.rpartition("/")[0]
+        return bool(path)
+
+    def littered(self) -> list[str]:
+        """Returns the user's folders in which the run has left temporary files."""
+        return [os.path.dirname(name) for name in self._guard.made if os.path.lexists(self._overlay.locate(name))]
+
+
+def only_files_are_doubled(differences: Sequence[Difference]) -> bool:
+    """Returns whether a file is doubled, and all other differences are rows that name the copy."""
+    names = [os.path.basename(path) for difference in differences for path in _doubled_paths(difference)]
+    others = [str(difference.surplus) for difference in differences if difference.table != FILES]
+    return bool(names) and all(any(name in rows for name in names if name != MASKED) for rows in others)
+
+
+def _doubled_paths(difference: Difference) -> list[str]:
+    """Returns the paths of the files that a run has one too many of, or to which it has appended more."""
+    if difference.table != FILES or difference.columns != _COLUMNS:
+        return []
+    missing = [row for row in difference.missing if row[1] != _DELETED]
+    surplus = [row for row in difference.surplus if row[1] != _DELETED]
+    is_doubled = len(surplus) > len(missing) or _count_lines(surplus) > _count_lines(missing)
+    return [row[0] for row in surplus] if is_doubled else []
+
+
+def _count_lines(rows: Sequence[Row]) -> int:
+    return sum(int(row[2]) for row in rows if row[2].isdigit())
+
+
+def _read(path: str) -> tuple[int, bytes] | None:
+    """Returns the size and the first bytes of a file, or None if there is none."""
+    if os.path.islink(path):
+        return 0, b""
+    if not os.path.isfile(path):
+        return None
+    try:
+        with open(path, "rb") as file:
+            return os.path.getsize(path), file.read(_TEXT_MAX)
+    except PermissionError:
+        return os.path.getsize(path), b""
+
+
+def _described(content: tuple[int, bytes] | None, *, is_new: bool) -> str:
+    """Describes a file without showing it. Archives and documents hold the real time, so a new one only has to exist."""
+    if content is None:
+        return _DELETED
+    size, start = content
+    if is_new and (b"\0" in start or "\ufffd" in start.decode(errors="replace") or start.startswith(b"%PDF")):
+        return "‹binary›"
+    return f"‹{size:,} bytes, {hashlib.sha256(start).hexdigest()[:8]}›"
+
+
+def _user_folders() -> tuple[str, ...]:
+    """Returns where the environment tells programs to keep their settings and caches."""
+    return tuple(f"{folder}/" for kind in ("CACHE", "CONFIG", "STATE") if (folder := os.environ.get(f"XDG_{kind}_HOME")))
+
+
+def _callers() -> Iterator[FrameType]:
+    """Yields the frames that have called a file function, from the innermost to where the explorer has called the code."""
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        file = frame.f_code.co_filename
+        if os.path.dirname(file) != os.path.dirname(__file__):
+            if file.startswith(_EXPLORER):
+                return
+            yield frame
+        frame = frame.f_back
+
+
+def _is_standard(frame: FrameType) -> bool:
+    is_named_so = frame.f_globals.get("__name__", "").partition(".")[0] in sys.stdlib_module_names
+    return is_named_so and not is_users(frame.f_code.co_filename)

@@ -1,0 +1,197 @@
+"""Replaces Python's file functions, in every module that holds one, by functions that use the overlay during a run.
+
+``pathlib``, ``shutil``, ``tempfile`` and libraries are built on these few. Whatever gets past them still meets the guard.
+"""
+
+from __future__ import annotations
+
+import builtins
+import functools
+import glob
+import os
+import shutil
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from types import FunctionType
+from typing import Any
+
+from bothends.explorer.files.changes import Changes
+from bothends.explorer.files.operations import Operations, Plain
+from bothends.explorer.files.overlay import Overlay
+from bothends.explorer.world.recorder import Recording
+from bothends.testing.guard import OutsideGuard
+from bothends.testing.patches import Put, replacing
+
+__all__ = ["Files"]
+
+_READING: dict[Plain, str] = {
+    Operations.inspect: "stat lstat access statvfs getxattr listxattr",
+    Operations.readlink: "readlink",
+    Operations.listdir: "listdir",
+    Operations.scandir: "scandir",
+}
+_CHANGING: dict[Plain, str] = {
+    Operations.open: "open",
+    Operations.truncate: "truncate",
+    Operations.mark: "chmod chown lchown utime setxattr removexattr",
+    Operations.remove: "remove unlink",
+    Operations.rename: "rename replace",
+    Operations.link: "link",
+    Operations.symlink: "symlink",
+    Operations.mkdir: "mkdir",
+    Operations.rmdir: "rmdir",
+}
+"""The functions of ``os`` that each operation carries out."""
+_BUILT_IN = ("posix", "_io")
+"""Python imports through these modules, and so always from the real files."""
+
+
+class _Present:
+    """Holds the operations of the present run. A module that is imported during a check keeps the replacements for good."""
+
+    operations: Operations | None = None
+
+
+class _Thread(threading.local):
+    is_operating = False
+    """Whether this thread is within an operation, which needs the original functions."""
+
+
+_PRESENT = _Present()
+_THREAD = _Thread()
+
+
+def _operations(*, reads: bool) -> Operations | None:
+    """Returns None if the original function will do."""
+    operations = _PRESENT.operations
+    if operations is None or _THREAD.is_operating or (reads and operations.overlay.is_empty):
+        return None
+    return operations if operations.guard.works_for_handlers() else None
+
+
+class _Replacement:
+    """Like a built-in function it is not bound as a method, and is found in sets such as ``os.supports_dir_fd``."""
+
+    def __init__(self, plain: Plain, operation: Plain, *, reads: bool = False) -> None:
+        functools.update_wrapper(self, plain)
+        self.plain = plain
+        self._operation = operation
+        self._reads = reads
+
+    def __eq__(self, other: object) -> bool:
+        return other is self or other is self.plain
+
+    def __hash__(self) -> int:
+        return hash(self.plain)
+
+    def __call__(self, *arguments: Any, **options: Any) -> Any:
+        if (operations := _operations(reads=self._reads)) is None:
+            return self.plain(*arguments, **options)
+        _THREAD.is_operating = True
+        try:
+            return self._operation(operations, self.plain, *arguments, **options)
+        finally:
+            _THREAD.is_operating = False
+
+
+def _open_file(
+    operations: Operations,
+    plain: Plain,
+    file: Any,
+    mode: str = "r",
+    buffering: int = -1,
+    encoding: str | None = None,
+    errors: str | None = None,
+    newline: str | None = None,
+    closefd: bool = True,
+    opener: Callable[[Any, int], int] | None = None,
+) -> object:
+    """Is ``open``, by way of ``os.open``. The guard hears the name that ``open`` is given, so that is a harmless one."""
+    if isinstance(file, int) or (operations.overlay.is_empty and set(mode) <= set("rbt")):
+        return plain(file, mode, buffering, encoding, errors, newline, closefd, opener)
+    name = os.fspath(file)
+
+    def open_descriptor(_: str, flags: int) -> int:
+        _THREAD.is_operating = False
+        return os.open(name, flags, 0o666) if opener is None else opener(name, flags)
+
+    try:
+        opened = plain(os.devnull, mode, buffering, encoding, errors, newline, closefd, open_descriptor)
+    except IsADirectoryError as error:
+        error.filename = name
+        raise
+    buffer = opened.buffer if hasattr(opened, "buffer") else opened
+    (buffer.raw if hasattr(buffer, "raw") else buffer).name = name
+    return opened
+
+
+def _replacements() -> Iterator[_Replacement]:
+    yield _Replacement(builtins.open, _open_file)
+    yield _Replacement(shutil.rmtree, Operations.rmtree)
+    for table in (_READING, _CHANGING):
+        for operation, names in table.items():
+            for plain in filter(None, (getattr(os, name, None) for name in names.split())):
+                yield _Replacement(plain, operation, reads=table is _READING)
+
+
+_REPLACEMENTS = {id(one.plain): one for one in _replacements()}
+
+
+def _replace_in_modules(put: Put) -> None:
+    for name, module in list(sys.modules.items()):
+        names = dict(getattr(module, "__dict__", {}))
+        if name not in _BUILT_IN and not _REPLACEMENTS.keys().isdisjoint(map(id, names.values())):
+            for key, value in names.items():
+                if id(value) in _REPLACEMENTS:
+                    put(module, key, _REPLACEMENTS[id(value)])
+
+
+def _replace_in_classes(put: Put, undo: ExitStack) -> None:
+    """Replaces the functions that classes of the standard library keep as static methods or as defaults."""
+    for kind in [one for module in (glob, tempfile) for one in vars(module).values() if isinstance(one, type)]:
+        for name, value in list(vars(kind).items()):
+            if isinstance(value, staticmethod) and id(value.__func__) in _REPLACEMENTS:
+                put(kind, name, _REPLACEMENTS[id(value.__func__)])
+            elif isinstance(value, FunctionType) and value.__defaults__:
+                undo.callback(setattr, value, "__defaults__", value.__defaults__)
+                value.__defaults__ = tuple(_REPLACEMENTS.get(id(one), one) for one in value.__defaults__)
+
+
+class Files:
+    """The stand-in for files in all runs of a check."""
+
+    def __init__(self) -> None:
+        self._overlay = Overlay()
+        self._folders: dict[str, None] = {}
+        """Folders that are there when a run begins, since the code that made them will not do so again."""
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        """Replaces the functions within the block. On Windows it does nothing, and the guard refuses changes."""
+        with replacing() as put, ExitStack() as undo:
+            if os.name == "posix":
+                _replace_in_modules(put)
+                _replace_in_classes(put, undo)
+            try:
+                yield
+            finally:
+                self.stop()
+                self._overlay.clear()
+
+    def start(self, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]) -> Changes:
+        """Begins a run, with the user's files as they are."""
+        self.stop()
+        self._overlay.clear()
+        guard.made.clear()
+        for folder in self._folders:
+            self._overlay.make_folder(folder)
+        changes = Changes(self._overlay, recording, guard, ignore, ignored)
+        _PRESENT.operations = Operations(self._overlay, changes, guard, self._folders)
+        return changes
+
+    def stop(self) -> None:
+        """Makes the functions use the real files again."""
+        _PRESENT.operations = None

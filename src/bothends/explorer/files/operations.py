@@ -1,0 +1,255 @@
+"""Carries out Python's file operations on the overlay. Each method gets the original function, and then its arguments.
+
+An operation calls the original with the paths of copies, so the kernel still decides what happens, and which error is raised.
+What is not led to a copy keeps its real path, and the guard decides about it.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeAlias
+
+from bothends.explorer.files.changes import Changes
+from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, Overlay, TooLarge
+from bothends.testing.guard import WRITING, Action, OutsideGuard, is_logging
+from bothends.testing.opened import path_of
+
+__all__ = ["Operations", "Plain"]
+
+Plain: TypeAlias = Callable[..., Any]
+Named: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+
+
+class Operations:
+    """``folders`` gets those that are made apart from the code's work, such as by an import, which happens only once."""
+
+    def __init__(self, overlay: Overlay, changes: Changes, guard: OutsideGuard, folders: dict[str, None]) -> None:
+        self.overlay = overlay
+        self.guard = guard
+        self._changes = changes
+        self._folders = folders
+
+    def _resolve(self, path: Named | int, folder: int | None = None, *, follow: bool = True) -> str:
+        name = path_of(path) if isinstance(path, int) else os.fsdecode(path)
+        if not name:
+            raise _error(errno.ENOENT, name)
+        return self.overlay.resolve(name if folder is None else os.path.join(path_of(folder), name), follow=follow)
+
+    def _is_real(self, path: str) -> bool:
+        """Returns whether a path is changed where it is: a device, a temporary file of the system's, or a log."""
+        is_allowed = path.startswith(SPECIAL) or self.guard.is_temporary(path) or is_logging()
+        return is_allowed and not self.overlay.is_covered(path)
+
+    def _cover(self, path: str) -> str:
+        try:
+            return path if self._is_real(path) else self.overlay.cover(path)
+        except TooLarge:
+            self.guard.refuse(
+                Action.WRITE,
+                f"a change of {path}",
+                f"a run copies at most {ENTRIES_MAX:,} files and {BYTES_MAX // 10**6} MB; give the code small sample files",
+            )
+
+    def _step(self, verb: str, *paths: str) -> None:
+        if not all(map(self._is_real, paths)):
+            self._changes.step(verb, *paths)
+
+    # Reading
+
+    def inspect(self, plain: Plain, path: Named | int, *more: object, dir_fd: int | None = None, **options: object) -> object:
+        if isinstance(path, int):
+            return plain(path, *more, **options)
+        follow = bool(options.get("follow_symlinks", plain.__name__ not in ("lstat", "readlink")))
+        with _naming(path):
+            return plain(self.overlay.locate(self._resolve(path, dir_fd, follow=follow)), *more, **options)
+
+    def readlink(self, plain: Plain, path: Named, *, dir_fd: int | None = None) -> str | bytes:
+        return _like(path, self.overlay.original_of(str(self.inspect(plain, path, dir_fd=dir_fd))))
+
+    def listdir(self, plain: Plain, path: Named | int | None = None) -> list[str | bytes]:
+        given = "." if path is None else path
+        with _naming(given):
+            return [_like(given, name) for name in self.overlay.names_in(self._resolve(given))]
+
+    def scandir(self, plain: Plain, path: Named | int | None = None) -> object:
+        given = "." if path is None else path
+        folder = self._resolve(given)
+        if not self.overlay.has_changed(folder) and self._is_reached_as_it_is(given, folder):
+            return plain(path)
+        with _naming(given):
+            return _Entries([_Entry(given, folder, name) for name in self.overlay.names_in(folder)])
+
+    def _is_reached_as_it_is(self, given: Named | int, resolved: str) -> bool:
+        """Returns whether the way to a real path passes no new link or folder."""
+        return isinstance(given, int) or os.fsdecode(os.path.realpath(given)) == resolved
+
+    # Changing
+
+    def open(self, plain: Plain, path: Named, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> object:
+        is_exclusive = flags & os.O_CREAT and flags & os.O_EXCL
+        resolved = self._resolve(path, dir_fd, follow=not (is_exclusive or flags & os.O_NOFOLLOW))
+        located = self.overlay.locate(resolved)
+        with _naming(path):
+            if not flags & WRITING or _is_no_file(located):
+                return plain(located, flags, mode)
+            if is_exclusive and os.path.lexists(located):
+                raise _error(errno.EEXIST, path)
+            self._step("append" if flags & os.O_APPEND else "write", resolved)
+            return plain(self._cover(resolved), flags, mode)
+
+    def truncate(self, plain: Plain, path: Named | int, length: int) -> None:
+        if isinstance(path, int):
+            plain(path, length)
+            return
+        self._step("write", resolved := self._resolve(path))
+        with _naming(path):
+            plain(self._cover(resolved), length)
+
+    def mark(self, plain: Plain, path: Named | int, *more: object, dir_fd: int | None = None, **options: object) -> None:
+        """Changes a mode, an owner or a time. The user's folders keep theirs, since they would have to be copied."""
+        if isinstance(path, int):
+            plain(path, *more, **options)
+            return
+        resolved = self._resolve(path, dir_fd, follow=bool(options.get("follow_symlinks", plain.__name__ != "lchown")))
+        if self._is_real(resolved) or self.overlay.is_covered(resolved) or not os.path.isdir(resolved):
+            with _naming(path):
+                plain(self._cover(resolved), *more, **options)
+
+    def remove(self, plain: Plain, path: Named, *, dir_fd: int | None = None) -> None:
+        self._step("delete", resolved := self._resolve(path, dir_fd, follow=False))
+        with _naming(path):
+            plain(self._cover(resolved))
+
+    def rmtree(self, plain: Plain, path: Named, *more: object, dir_fd: int | None = None, **options: object) -> None:
+        self._step("delete", resolved := self._resolve(path, dir_fd, follow=False))
+        with _naming(path):
+            plain(self._cover(resolved), *more, **options)
+
+    def rename(
+        self, plain: Plain, src: Named, dst: Named, *, src_dir_fd: int | None = None, dst_dir_fd: int | None = None
+    ) -> None:
+        source = self._resolve(src, src_dir_fd, follow=False)
+        target = self._resolve(dst, dst_dir_fd, follow=False)
+        self._step("rename", source, target)
+        with _naming(src, dst):
+            plain(self._cover(source), self._cover(target))
+
+    def link(
+        self,
+        plain: Plain,
+        src: Named,
+        dst: Named,
+        *,
+        src_dir_fd: int | None = None,
+        dst_dir_fd: int | None = None,
+        follow_symlinks: bool = True,
+    ) -> None:
+        source = self._resolve(src, src_dir_fd, follow=follow_symlinks)
+        self._step("write", target := self._resolve(dst, dst_dir_fd, follow=False))
+        with _naming(src, dst):
+            plain(self._cover(source), self._cover(target), follow_symlinks=follow_symlinks)
+
+    def symlink(
+        self, plain: Plain, src: Named, dst: Named, target_is_directory: bool = False, *, dir_fd: int | None = None
+    ) -> None:
+        self._step("write", link := self._resolve(dst, dir_fd, follow=False))
+        with _naming(src, dst):
+            plain(src if self._is_real(link) else self.overlay.link_target(os.fsdecode(src)), self._cover(link))
+
+    def mkdir(self, plain: Plain, path: Named, mode: int = 0o777, *, dir_fd: int | None = None) -> None:
+        resolved = self._resolve(path, dir_fd, follow=False)
+        if os.path.lexists(self.overlay.locate(resolved)):
+            raise _error(errno.EEXIST, path)
+        with _naming(path):
+            plain(self._cover(resolved), mode)
+        if self.overlay.is_covered(resolved) and resolved not in self.guard.made and not self._changes.is_work(f"{resolved}/-"):
+            self._folders[resolved] = None
+
+    def rmdir(self, plain: Plain, path: Named, *, dir_fd: int | None = None) -> None:
+        resolved = self._resolve(path, dir_fd, follow=False)
+        with _naming(path):
+            if self.overlay.names_in(resolved):
+                raise _error(errno.ENOTEMPTY, path)
+            plain(self._cover(resolved))
+
+
+def _error(number: int, path: Named) -> OSError:
+    return OSError(number, os.strerror(number), path)
+
+
+@contextmanager
+def _naming(path: Named | int, other: Named | None = None) -> Iterator[None]:
+    """Makes an error name the paths that the code has given, and not their copies."""
+    try:
+        yield
+    except OSError as error:
+        if error.filename is not None:
+            error.filename = path if isinstance(path, int) else os.fspath(path)
+        if error.filename2 is not None and other is not None:
+            error.filename2 = os.fspath(other)
+        raise
+
+
+def _like(given: Named | int, name: str) -> str | bytes:
+    """Returns a name as bytes if the code has given bytes."""
+    return os.fsencode(name) if not isinstance(given, int) and isinstance(os.fspath(given), bytes) else name
+
+
+def _is_no_file(path: str) -> bool:
+    """Returns whether a path is a pipe or a device, or a folder, which is opened for a temporary file without a name."""
+    return os.path.exists(path) and not os.path.isfile(path)
+
+
+class _Entry:
+    """Is ``os.DirEntry`` for a folder with changes. The code calls it, so ``os`` reads from the overlay."""
+
+    def __init__(self, given: Named | int, folder: str, name: str) -> None:
+        self.name = _like(given, name)
+        self.path = name if isinstance(given, int) else _like(given, os.path.join(os.fsdecode(given), name))
+        self._resolved = os.path.join(folder, name)
+
+    def __fspath__(self) -> str | bytes:
+        return self.path
+
+    def stat(self, *, follow_symlinks: bool = True) -> os.stat_result:
+        return os.stat(self._resolved, follow_symlinks=follow_symlinks)
+
+    def inode(self) -> int:
+        return os.lstat(self._resolved).st_ino
+
+    def is_dir(self, *, follow_symlinks: bool = True) -> bool:
+        return os.path.isdir(self._resolved) and (follow_symlinks or not self.is_symlink())
+
+    def is_file(self, *, follow_symlinks: bool = True) -> bool:
+        return os.path.isfile(self._resolved) and (follow_symlinks or not self.is_symlink())
+
+    def is_symlink(self) -> bool:
+        return os.path.islink(self._resolved)
+
+    def is_junction(self) -> bool:
+        return False
+
+
+class _Entries:
+    """Is the result of ``os.scandir``."""
+
+    def __init__(self, entries: list[_Entry]) -> None:
+        self._entries = iter(entries)
+
+    def __iter__(self) -> _Entries:
+        return self
+
+    def __next__(self) -> _Entry:
+        return next(self._entries)
+
+    def __enter__(self) -> _Entries:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._entries = iter(())

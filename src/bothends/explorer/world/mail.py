@@ -1,0 +1,98 @@
+"""Stands in for every SMTP server that ``smtplib`` talks to. Django's mail is sent there too, whatever its backend."""
+
+from __future__ import annotations
+
+import re
+import smtplib
+import socket
+import ssl
+from collections import deque
+from email import policy
+from email.parser import BytesHeaderParser
+from typing import Any
+
+from bothends.testing.patches import Put
+from bothends.testing.stand_ins import OutsideCall, make_call
+
+__all__ = ["answer_smtp", "send_django_mail_by_smtp"]
+
+_ADDRESS = re.compile(rb"<(.*?)>")
+_END = b"\r\n.\r\n"
+_REPLIES = {
+    b"EHLO": (b"250-bothends", b"250-8BITMIME", b"250-SMTPUTF8", b"250-STARTTLS", b"250 AUTH PLAIN LOGIN XOAUTH2"),
+    b"STARTTLS": (b"220 Ready",),
+    b"AUTH": (b"235 Accepted",),
+    b"DATA": (b"354 Go ahead",),
+    b"QUIT": (b"221 Bye",),
+}
+_OK = b"250 OK"
+
+
+class _Session:
+    """Is both the socket of a connection and the file from which replies are read. It accepts every command."""
+
+    def __init__(self) -> None:
+        self._sent = bytearray()
+        self._replies = deque([b"220 bothends"])
+        self._recipients: list[str] = []
+        self._is_in_data = False
+
+    def sendall(self, data: bytes) -> None:
+        self._sent += data
+
+    def makefile(self, *_: object) -> _Session:
+        return self
+
+    def readline(self, _: int = -1) -> bytes:
+        """Acts on what was sent only now, where ``smtplib`` expects the errors of a connection."""
+        if not self._replies and self._is_in_data:
+            self._deliver(self._take(_END))
+        elif not self._replies:
+            self._obey(self._take(b"\r\n"))
+        return self._replies.popleft() + b"\r\n"
+
+    def _take(self, end: bytes) -> bytes:
+        taken, _, self._sent = self._sent.partition(end)
+        return bytes(taken)
+
+    def _obey(self, command: bytes) -> None:
+        verb = command.partition(b" ")[0].upper()
+        if verb == b"MAIL":
+            self._recipients = []
+        elif verb == b"RCPT":
+            self._recipients += [one.decode(errors="replace") for one in _ADDRESS.findall(command)[:1]]
+        self._is_in_data = verb == b"DATA"
+        self._replies += _REPLIES.get(verb, (_OK,))
+
+    def _deliver(self, message: bytes) -> None:
+        self._is_in_data = False
+        subject = str(BytesHeaderParser(policy=policy.default).parsebytes(message).get("subject", ""))
+        make_call(OutsideCall("send_mail", None, (("to", repr(self._recipients)), ("subject", repr(subject))), False))
+        self._replies.append(_OK)
+
+    def close(self) -> None:
+        self._sent.clear()
+
+    def settimeout(self, timeout: float | None) -> None:
+        """Does nothing, since nothing here waits."""
+
+
+def answer_smtp(put: Put) -> None:
+    wrap_socket = ssl.SSLContext.wrap_socket
+
+    def wrap(context: ssl.SSLContext, sock: Any, *arguments: Any, **options: Any) -> object:
+        return sock if isinstance(sock, _Session) else wrap_socket(context, sock, *arguments, **options)
+
+    put(smtplib.SMTP, "_get_socket", lambda *_: _Session())
+    put(ssl.SSLContext, "wrap_socket", wrap)
+    put(socket, "getfqdn", lambda name="": name or f"{socket.gethostname()}.localdomain")  # else each client asks the DNS
+
+
+def send_django_mail_by_smtp(put: Put) -> None:
+    from django.core import mail
+    from django.core.mail.backends.smtp import EmailBackend
+
+    def get_connection(backend: str | None = None, fail_silently: bool = False, **_: object) -> EmailBackend:
+        return EmailBackend(host="localhost", username="", use_tls=False, use_ssl=False, fail_silently=fail_silently)
+
+    put(mail, "get_connection", get_connection)
