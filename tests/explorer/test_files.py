@@ -286,9 +286,10 @@ def library(name):
         (library("diskcache"), "uploads", []),
         (library("storage"), "uploads", [Cause.FILE_TWICE]),
         (appended, ".config", [Cause.FILE_TWICE]),
+        (appended, "page_cache", []),
     ],
 )
-def test_what_a_library_keeps_for_itself_is_no_step_and_no_difference(keep, folder, found, home):
+def test_a_cache_or_what_a_library_keeps_for_itself_is_no_step_and_no_difference(keep, folder, found, home):
     report = handled(lambda: (os.makedirs(folder, exist_ok=True), keep(f"{folder}/own")))
     assert causes(report) == found
     assert any("scratch folder" in note for note in report.notes) == bool(found)

@@ -158,5 +158,5 @@ def test_the_check_sends_no_webhook_and_says_so(web, tmp_path, imports):
     curl.perform_rb()
 """,
     )
-    assert (folder.check("hooks:page", "--call", ""), web.calls) == (["real_call"], [])
-    assert f"a call to {web.place} with pycurl" in str(folder.report["could_not_check"])
+    assert (folder.check("hooks:page", "--call", "", "--budget", "4"), web.calls) == (["call_without_key"], [])
+    assert f"stand-ins answer POST {web.place}/page" in folder.report["notes"]

@@ -1,7 +1,8 @@
 """Answers the HTTP requests of handlers under test with stand-ins, so that no request reaches the network.
 
 The standard library's clients and ``urllib3``, and so ``requests``, all use ``http.client``. It gets a socket that passes
-requests to a function. ``httpx``, if it is imported, gets transports that call the same function.
+requests to a function. ``httpx``, if it is imported, gets transports that call the same function, and pycurl
+gets the handles of ``curl.py``.
 """
 
 from __future__ import annotations
@@ -24,16 +25,19 @@ from bothends.testing.guard import GUARDS
 from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import WATCHING, CallFailed, CallTimedOut, Effect, OutsideCall, RecordedPort
 
-__all__ = ["Answer", "Answering", "answering", "http_answered"]
+__all__ = ["Answer", "Answering", "Find", "Headers", "answering", "head_of", "http_answered", "parts_of"]
 
-Answer: TypeAlias = tuple[int, bytes]
-"""Status and body."""
+Answer: TypeAlias = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
+"""Status, body, and any headers."""
 Find: TypeAlias = Callable[[str, int], "Answering | None"]
 """Returns the stand-in for a host and a port."""
 _KEY = re.compile("idempoten(cy|t|ce)|^paypal-request-id$|dedup(lication)?_?(key|id)", re.IGNORECASE)
 _OVERWRITING = frozenset({"PUT", "DELETE"})
 _ID = re.compile(r"/(?!v\d+(/|$))[^/]*\d[^/]*")
 _READING = frozenset({"GET", "HEAD", "OPTIONS"})
+_HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+: [\t -~\xa0-\xff]*", re.ASCII)
+_FRAMING = ("content-length", "transfer-encoding", "connection")
+"""Headers that describe the transport, which is not the stand-in's."""
 
 
 class Headers(Mapping[str, str]):
@@ -120,10 +124,10 @@ def _parts(body: bytes, content_type: str) -> dict[str, str]:
 def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answer]) -> Answering:
     """Makes a stand-in for the server at ``url`` (``http://host[:port]``).
 
-    While the explorer runs, requests that handlers make with ``http.client``, ``urllib``, ``requests`` or
-    ``httpx`` are recorded and answered by ``app(verb, path, headers, body)``, which returns a status and a body. Headers
-    are found by names in any case. A header or field such as ``Idempotency-Key`` is the call's key. GET, HEAD and OPTIONS
-    count as reading only, PUT and DELETE as idempotent.
+    While the explorer runs, requests that handlers make with ``http.client``, ``urllib``, ``requests``, ``httpx`` or
+    pycurl are recorded and answered by ``app(verb, path, headers, body)``. It returns a status and a body, and may add a
+    mapping of headers. A request's headers are found by names in any case. A header or field such as ``Idempotency-Key`` is
+    the call's key. GET, HEAD and OPTIONS count as reading only, PUT and DELETE as idempotent.
 
     Keep the stand-in in a global variable of a module, where the explorer finds it. Data that ``app`` keeps in an object or
     in globals survives a simulated crash of the worker, and is reset before each run.
@@ -144,17 +148,28 @@ class _Response(io.BytesIO):
     def readline(self, size: int | None = -1, /) -> bytes:
         if self._ask is not None:
             ask, self._ask = self._ask, None
-            status, body = ask()
-            reason = http.client.responses.get(status, "")
-            head = f"HTTP/1.1 {status} {reason}\r\nContent-Length: {len(body)}\r\nConnection: close\r\n"
-            head += "".join(f"{name}: {value}\r\n" for name, value in _headers_of(body).items())
-            self.write(f"{head}\r\n".encode() + body)
+            status, body, headers = parts_of(ask())
+            self.write(head_of(status, body, headers) + body)
             self.seek(0)
         return super().readline(size)
 
 
-def _headers_of(body: bytes) -> dict[str, str]:
-    return {"Content-Type": "application/json"} if body.startswith((b"{", b"[")) else {}
+def parts_of(answer: Answer) -> tuple[int, bytes, dict[str, str]]:
+    """Returns status, body and headers, with names in lower case. Raises ConfigError for a header that HTTP cannot carry."""
+    status, body = answer[:2]
+    headers = {"content-type": "application/json"} if body.startswith((b"{", b"[")) else {}
+    for name, value in answer[2].items() if len(answer) > 2 else ():
+        if not _HEADER.fullmatch(f"{name}: {value}"):
+            raise ConfigError(f"a stand-in answers with the header {name!r}: {value!r}; give it one line of Latin-1 text")
+        headers[name.lower()] = str(value)
+    return status, body, {name: value for name, value in headers.items() if name not in _FRAMING}
+
+
+def head_of(status: int, body: bytes, headers: Mapping[str, str]) -> bytes:
+    """Returns the lines of a response that come before its body."""
+    lines = [f"HTTP/1.1 {status} {http.client.responses.get(status, '')}", f"Content-Length: {len(body)}", "Connection: close"]
+    lines += [f"{name.title()}: {value}" for name, value in headers.items()]
+    return "".join(f"{line}\r\n" for line in (*lines, "")).encode("latin-1")
 
 
 class _Socket:
@@ -203,7 +218,18 @@ def http_answered(servers: Sequence[RecordedPort], others: Find = lambda host, p
                 put(owner, "connect", _connecting(find, vars(owner)["connect"]))
         for httpx in filter(None, map(sys.modules.get, ("httpx", "httpx2"))):
             _replace_transports(httpx, find, put)
+        _replace_curl(find, put)
         yield
+
+
+def _replace_curl(find: Find, put: Put) -> None:
+    """Imports pycurl if it is installed, since the code may do so only when it runs."""
+    try:
+        from bothends.testing import curl
+    except ImportError:
+        return
+    put(sys.modules["pycurl"], "Curl", curl.Curl)
+    put(curl.Curl, "find", find)
 
 
 def _connecting(find: Find, plain: Any) -> Callable[[Any], None]:
@@ -233,11 +259,11 @@ def _replace_transports(httpx: Any, find: Find, put: Put) -> None:
     def answered(server: Answering, request: Any, body: bytes) -> Any:
         path = request.url.raw_path.decode("ascii")
         try:
-            status, answer = server.answer(request.method, path, Headers(request.headers.items()), body)
+            status, answer, headers = parts_of(server.answer(request.method, path, Headers(request.headers.items()), body))
         except CallFailed as error:  # as httpx's own transports raise it
             kind = httpx.ReadTimeout if isinstance(error, CallTimedOut) else httpx.ReadError
             raise kind(str(error), request=request) from error
-        return httpx.Response(status, content=answer, headers=_headers_of(answer), request=request)
+        return httpx.Response(status, content=answer, headers=httpx.Headers(headers, "latin-1"), request=request)
 
     def handle_request(transport: Any, request: Any) -> Any:
         server = server_for(request)

@@ -28,7 +28,8 @@ _COLUMNS = ("path", "content", "lines")
 _DELETED = "‹deleted›"
 _PASSING = re.compile(r"(\.(tmp|temp|part|partial|lock|pid)|~)$")
 """Files that serve a write. A crash may leave them behind."""
-_OWN_FOLDER = re.compile(r"^\.|^caches?$|[-_]cache$|^(site|dist)-packages$", re.IGNORECASE)
+_CACHE = re.compile(r"(^\.?|[-_])caches?$", re.IGNORECASE)
+_OWN_FOLDER = re.compile(r"^\.|^(site|dist)-packages$")
 _OWN_MODULE = re.compile("cache|session|telemetry")
 """Where libraries keep files for themselves, and the modules that do nothing else."""
 _EXPLORER = os.path.dirname(os.path.dirname(__file__))
@@ -52,22 +53,30 @@ class Changes:
         """The consumer and the message that have last changed each path as part of their work."""
         self._appended: set[str] = set()
 
-    def is_work(self, path: str) -> bool:
+    def _is_work(self, path: str) -> bool:
         """Returns whether a change that is made now belongs to the work of the checked code.
 
-        That leaves out what a module does when it is imported, logs, and what a library keeps for itself.
+        That leaves out what a module does when it is imported, logs, caches, and what a library keeps for itself.
         """
-        if not self._recording.running or is_logging():
+        if not self._recording.running or is_logging() or any(map(_CACHE.search, self._folders_of(path))):
             return False
-        frames = list(_callers())
-        if any(frame.f_code.co_filename.startswith("<frozen importlib") for frame in frames):
-            return False
-        author = next((frame for frame in frames if not _is_standard(frame)), None)
+        return not (_is_importing() or self._is_for_a_library(path))
+
+    def happens_once(self, folder: str) -> bool:
+        """Returns whether the folder that is made now is made by code whose memory no run resets."""
+        return _is_importing() or self._is_for_a_library(f"{folder}/a file")
+
+    def _is_for_a_library(self, path: str) -> bool:
+        author = next((frame for frame in _callers() if not _is_standard(frame)), None)
         if author is None or is_users(author.f_code.co_filename):
+            return False
+        if path.startswith(_user_folders()) or _OWN_MODULE.search(author.f_globals.get("__name__", "")):
             return True
-        below = os.path.relpath(path, os.path.commonpath([path, self._home]))
-        is_in_own_folder = any(map(_OWN_FOLDER.search, below.split("/")[:-1])) or path.startswith(_user_folders())
-        return not (is_in_own_folder or _OWN_MODULE.search(author.f_globals.get("__name__", "")))
+        return any(_OWN_FOLDER.search(name) or _CACHE.search(name) for name in self._folders_of(path))
+
+    def _folders_of(self, path: str) -> list[str]:
+        """Returns the names of a path's folders, without those that it shares with the working directory."""
+        return os.path.relpath(path, os.path.commonpath([path, self._home])).split("/")[:-1]
 
     def step(self, verb: str, *paths: str) -> None:
         """Records that the code will ``write``, ``append`` to, ``rename`` or ``delete`` a path. Raises the planned error.
@@ -75,7 +84,7 @@ class Changes:
         After a planned crash the code goes on to its next step, since it fills a file only after it has opened it.
         """
         named = [path for path in paths if not self._is_temporary(path) and not self._is_ignored(path)]
-        if not named or not self.is_work(named[-1]):
+        if not named or not self._is_work(named[-1]):
             return
         if verb == "rename" and len(named) == 1:
             verb = "write" if named[0] == paths[-1] else "delete"
@@ -199,6 +208,10 @@ def _callers() -> Iterator[FrameType]:
                 return
             yield frame
         frame = frame.f_back
+
+
+def _is_importing() -> bool:
+    return any(frame.f_code.co_filename.startswith("<frozen importlib") for frame in _callers())
 
 
 def _is_standard(frame: FrameType) -> bool:

@@ -21,10 +21,11 @@ __all__ = ["Operations", "Plain"]
 
 Plain: TypeAlias = Callable[..., Any]
 Named: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+_FOLDERS_MAX = 100
 
 
 class Operations:
-    """``folders`` gets those that are made apart from the code's work, such as by an import, which happens only once."""
+    """``folders`` gets those that the code will not make again in a later run."""
 
     def __init__(self, overlay: Overlay, changes: Changes, guard: OutsideGuard, folders: dict[str, None]) -> None:
         self.overlay = overlay
@@ -165,7 +166,8 @@ class Operations:
             raise _error(errno.EEXIST, path)
         with _naming(path):
             plain(self._cover(resolved), mode)
-        if self.overlay.is_covered(resolved) and resolved not in self.guard.made and not self._changes.is_work(f"{resolved}/-"):
+        may_stay = self.overlay.is_covered(resolved) and resolved not in self.guard.made and len(self._folders) < _FOLDERS_MAX
+        if may_stay and self._changes.happens_once(resolved):
             self._folders[resolved] = None
 
     def rmdir(self, plain: Plain, path: Named, *, dir_fd: int | None = None) -> None:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 import zlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from bothends.errors import ConfigError
-from bothends.testing.http import Answer, Answering
+from bothends.testing.guard import is_users
+from bothends.testing.http import Answer, Answering, parts_of
 from bothends.testing.patches import replacing
 
 __all__ = ["Servers", "given_answers"]
@@ -19,7 +21,9 @@ __all__ = ["Servers", "given_answers"]
 _MARK = "bothends_stand_in"
 _ABSENT = re.compile("err|fail|declin|next|more|cursor|page_?token|^detail$", re.IGNORECASE)
 """Fields that a successful answer on a single page lacks."""
-_ANSWER = re.compile(r"\s*(https?://[^/\s]+)(\S*)(?:\s+([1-5]\d\d)(?=\s|$))?\s*(.*)", re.DOTALL)
+_HEADER = re.compile(r"\s+([A-Za-z]\w*(?:-\w+)+|(?i:location|etag|link|server|date|expires|allow|vary|age)): ?(\S+)")
+"""A name has a hyphen or is one of HTTP's own, since a body may begin with ``error: ``."""
+_ANSWER = re.compile(r"\s*(https?://[^/\s]+)(\S*)(?:\s+([1-5]\d\d)(?=\s|$))?(.*)", re.DOTALL)
 
 
 class Servers:
@@ -46,28 +50,67 @@ class Servers:
 
         with replacing() as put:
             put(json.JSONDecoder, "decode", decoded)
+            if (copy := getattr(sys.modules.get("stripe"), "StripeObject", None)) is not None:
+                put(copy, "__getitem__", self._making_up(copy.__getitem__))
             yield
+
+    def _making_up(self, plain: Callable[[Any, str], Any]) -> Callable[[Any, str], Any]:
+        """Does the same for the class into which an SDK copies the answer. The SDK itself finds only what is there."""
+
+        def get_item(copy: Any, key: str) -> Any:
+            if key in copy or _MARK not in copy or not _is_asked_by_user():
+                return plain(copy, key)
+            return _Fields({"id": plain(copy, "id")}, self.asked)[key]
+
+        return get_item
+
+
+def _is_asked_by_user() -> bool:
+    asking = sys._getframe(2)
+    if asking.f_code.co_name == "__getattr__" and asking.f_back is not None:
+        asking = asking.f_back
+    return is_users(asking.f_code.co_filename)
+
+
+class _Given(NamedTuple):
+    """What ``--answer`` says for the paths that begin with ``start``."""
+
+    start: str
+    answer: tuple[int, bytes] | None
+    """None if only headers are given."""
+    headers: dict[str, str]
 
 
 def given_answers(texts: Sequence[str]) -> list[Answering]:
     """Makes stand-ins from the texts of ``--answer``. Raises ConfigError."""
-    by_server: dict[str, list[tuple[str, Answer]]] = {}
+    by_server: dict[str, list[_Given]] = {}
     for text in texts:
         if (match := _ANSWER.fullmatch(text)) is None:
             raise ConfigError(
-                f"--answer {text!r}: write a URL, a status and a body, as in 'https://pay.example/charges 201 {{}}'"
+                f"--answer {text!r}: write a URL, a status, any headers and a body, as in "
+                "'https://pay.example/charges 201 Request-Id:7 {}'"
             )
-        server, path, status, body = match.groups()
-        by_server.setdefault(server, []).append((path, (int(status or 200), body.encode())))
+        server, path, status, rest = match.groups()
+        headers = {}
+        while header := _HEADER.match(rest):
+            headers[header[1]] = header[2]
+            rest = rest[header.end() :]
+        parts_of((200, b"", headers))  # refuses a wrong header before any run
+        answer = (int(status or 200), rest.lstrip().encode()) if status or rest.strip() or not headers else None
+        by_server.setdefault(server, []).append(_Given(path, answer, headers))
     return [Answering(server, partial(_answer, answers)) for server, answers in by_server.items()]
 
 
-def _answer(given: Sequence[tuple[str, Answer]], verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
-    """Returns the given answer with the longest start of ``path``, or else success, with an id that equal requests share."""
-    if fitting := [(len(start), answer) for start, answer in given if path.startswith(start)]:
-        return max(fitting)[1]
+def _answer(given: Sequence[_Given], verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
+    """Returns the given answer with the longest start of ``path``, or else success, with an id that equal requests share.
+    Headers that are given alone are added to either."""
+    fitting = sorted((one for one in given if path.startswith(one.start)), key=lambda one: (len(one.start), one.answer or ()))
+    more = {name: value for one in fitting if one.answer is None for name, value in one.headers.items()}
+    for one in reversed(fitting):
+        if one.answer is not None:
+            return *one.answer, more | one.headers
     id = str(100_000_000 + zlib.crc32(path.encode() + body) % 900_000_000)
-    return 200, json.dumps({"id": id, "status": "succeeded", "ok": True, "success": True, _MARK: True}).encode()
+    return 200, json.dumps({"id": id, "status": "succeeded", "ok": True, "success": True, _MARK: True}).encode(), more
 
 
 class _Field(str):
