@@ -25,6 +25,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.docs.pages import ROOT, Block
+from tests.explorer.progress import without_progress
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
@@ -308,6 +309,7 @@ class Reader:
     # Output
 
     def _matches(self, shown: Block, output: str) -> bool:
+        output = without_progress(output)
         for secret in self._hide:
             output = output.replace(secret, "")
         for written, there in self._replace.items():

@@ -8,6 +8,7 @@ from contextlib import closing
 
 import psycopg
 
+from tests.explorer.progress import without_progress
 from tests.explorer.warm import cold
 
 TABLES = """
@@ -17,7 +18,7 @@ create table stock (id integer primary key, units integer not null);
 insert into stock values (1, 1), (2, 5);
 create table unsent (id integer primary key);
 """
-UNCHECKED = {"fails", "nothing_ran", "no_end", "real_call", "real_write"}
+UNCHECKED = {"fails", "nothing_ran", "no_end", "real_call", "real_write", "too_many_rows"}
 
 
 class Folder:
@@ -57,7 +58,7 @@ class Folder:
         place, that the exit status fits, and that the user's database is unchanged."""
         before = self.rows()
         done = self.run("bothends", "check", *arguments, "--json")
-        assert (done.returncode in (0, 1, 3), done.stderr) == (True, ""), done.stdout
+        assert (done.returncode in (0, 1, 3), without_progress(done.stderr)) == (True, ""), done.stdout
         (self.report,) = json.loads(done.stdout)["cases"]
         assert self.rows() == before
         found, unchecked = ([one["cause"] for one in self.report[part]] for part in ("findings", "could_not_check"))

@@ -17,11 +17,12 @@ import pytest
 from bothends import ConfigError
 from bothends.explorer import Report, explore
 from bothends.explorer.findings.causes import Cause
-from bothends.explorer.findings.remedies import _OWN as REMEDIES
+from bothends.explorer.findings.remedies import choose_remedy
+from bothends.explorer.findings.traits import Trait
 
 
 def printed(cause: Cause) -> list[str]:
-    return re.findall("`([^`]+)`", REMEDIES.get(cause, cause.remedy))
+    return re.findall("`([^`]+)`", choose_remedy(cause, Trait.OWN))
 
 
 NO_TIMER, ACK = printed(Cause.TIMER)

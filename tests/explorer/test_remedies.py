@@ -1,4 +1,7 @@
-"""Remedies run as they are printed: the code in them is taken from the finding and put into the handler."""
+"""Remedies run as they are printed: the code in them is taken from the finding and put into the handler.
+
+So do the alternatives that the page of the causes has.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +15,11 @@ import pytest
 from bothends import Permanent, Service, Transient
 from bothends.explorer import explore, recorded
 from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.remedies import choose_remedy
+from bothends.explorer.findings.traits import Trait
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
+from tests.explorer.reference import documented
 from tests.explorer.replaying import CRASH_AFTER_CALL, DUPLICATE, FAILED_STATEMENT, NO_FAULT, replay
 
 TABLES = """
@@ -51,10 +57,10 @@ CASES: list[tuple[Cause, str, str, dict[str, Any]]] = [
     (
         CALL,
         "gateway.tell(order)",
-        "ctx.once('tell', lambda key: gateway.tell(order, idempotency_key=key), result=type(None))\n{1}",
+        "ctx.once('tell', lambda key: gateway.tell(order, idempotency_key=key), " + documented(CALL, "result=") + ")\n{1}",
         {"effects": True},
     ),
-    (CALL, f"{TAKE}\ngateway.tell(order)", f"{TAKE}\n{{2}}", {}),
+    (CALL, f"{TAKE}\ngateway.tell(order)", f"{TAKE}\n{documented(CALL, 'ctx.emit')}", {}),
     (Cause.CALL_WITH_NEW_KEY, "gateway.charge(order, idempotency_key=str(uuid.uuid4()))", "{0}", {}),
     (
         Cause.NEW_IDENTITY,
@@ -68,7 +74,13 @@ CASES: list[tuple[Cause, str, str, dict[str, Any]]] = [
         f"try:\n    {TAKE}\nexcept sqlite3.Error as error:\n    {{0}}",
         {},
     ),
-    (Cause.FAILS, "raise ValueError('not for us')", "{0}", {}),
+    (
+        Cause.SWALLOWED,
+        f"try:\n    {TAKE}\nexcept sqlite3.Error:\n    pass",
+        f"try:\n    {TAKE}\nexcept sqlite3.Error as error:\n    {documented(Cause.SWALLOWED, 'raise Transient')}",
+        {},
+    ),
+    (Cause.FAILS, "raise ValueError('not for us')", documented(Cause.FAILS, "raise Permanent"), {}),
     (Cause.ENDED_TRANSACTION, f"{TAKE}\nctx.connection.commit()", TAKE, {}),
 ]
 SHOWN_BY = {
@@ -117,7 +129,9 @@ def test_a_remedy_runs_as_printed(cause: Cause, wrong: str, mended: str, options
     assert after.ok, str(after)
 
 
-COUNTED, TAKEN, LOCKED = re.findall("`([^`]+)`", Cause.RACE.remedy)
+[COUNTED] = re.findall("`([^`]+)`", choose_remedy(Cause.RACE, Trait.DOUBLED_ROW))
+[LOCKED] = re.findall("`([^`]+)`", Cause.RACE.remedy)
+TAKEN = documented(Cause.RACE, "set units")
 READ_FIRST = (
     "units = ctx.connection.execute('select units from stock{0}').fetchone()[0]\n"
     "ctx.connection.execute('update stock set units = %s', [units - order.units])"

@@ -3,17 +3,19 @@
 import contextlib
 import socket
 import sqlite3
+from datetime import timedelta
 from xml.etree import ElementTree
 
 import pytest
 
 from bothends import Service
 from bothends.cli.check import _exit_status
-from bothends.explorer import explore, recorded
+from bothends.explorer import Finding, Report, explore, recorded, runs
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.documents import as_dict, as_junit
 from bothends.explorer.findings.pages import as_page
 from bothends.explorer.findings.reports import total
+from bothends.explorer.findings.stories import Line
 from bothends.explorer.pytest_plugin import survives_every_crash  # noqa: F401
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Paid
@@ -102,3 +104,23 @@ def test_findings_of_other_runs_are_kept_and_decide_the_exit_status():
     assert _exit_status([report]) == 1
     assert total("shop", [report]).startswith("shop: 1 finding in 1 case, could not check 1 of 1 case, ")
     assert [one.tag for one in ElementTree.fromstring(as_junit("shop", [report]))[0]] == ["failure", "error"]
+
+
+@pytest.mark.parametrize(("delay", "said"), [(timedelta(minutes=5), "with delay="), (None, "answer each other")], ids=str)
+def test_an_endless_chain_says_what_it_is_made_of(delay, said, monkeypatch):
+    def again(paid, ctx):
+        ctx.emit(paid, delay=delay)
+
+    monkeypatch.setattr(runs, "ROUNDS_MAX", 20)
+    report = explore(served(again), [ONE], start=tables)
+    (reason,) = report.unchecked
+    assert (reason.cause, report.findings) == (Cause.NO_END, ())
+    assert said in reason.ending[0]
+
+
+def test_the_page_sets_code_as_code_and_text_as_text():
+    text = "write `<b>x</b>`"
+    one = Finding(Cause.KEY_REUSED, "shop", (), None, (Line("shop", text),), (text,), advice=text)
+    page = as_page("shop", [Report("case", 1, 1, 1, (one,), 1, 0, True, (text,), unchecked=(one,))])
+    assert ("`" in page, "<b>" in page) == (False, False)
+    assert page.count("write <code>&lt;b&gt;x&lt;/b&gt;</code>") == 3

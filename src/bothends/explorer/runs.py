@@ -32,12 +32,15 @@ from bothends.service import Consumer, Service
 from bothends.stores import Store
 from bothends.testing.clock import seconds_to_next_retry
 
-__all__ = ["ROUNDS_MAX", "Moot", "Published", "Run"]
+__all__ = ["ENDLESS_DELAYS", "ROUNDS_MAX", "Moot", "Published", "Run"]
 
 ROUNDS_MAX = 200
 """Largest number of rounds of publishing and delivering in one run."""
 _ROUNDS_PER_TIMER = 5
 """Further rounds for each timer that has fired."""
+_ROUNDS_PER_DELAY = 5
+"""Rounds from one delayed event of a chain to the next, at most."""
+ENDLESS_DELAYS = "delayed events keep coming, and the check follows each: a handler emits the next one with delay="
 DEATHS_MAX = 20
 DAY_S = 86_400.0
 _AFTERWARDS_S = 3_600.0
@@ -100,6 +103,8 @@ class Run:
         self._intakes: list[ExploredIntake] = []
         self._lifespans: list[AbstractAsyncContextManager[Any]] = []
         self._lives = self._deaths = 0
+        self._delays = 0
+        """How often the clock has moved to a delayed event."""
         self._redriven = False
         plan = recording.plan
         self._order = deque(plan.order if isinstance(plan, InOrder) else ())
@@ -140,6 +145,8 @@ class Run:
         self._timers.begin_generations()
         for round in count():
             if round >= ROUNDS_MAX + _ROUNDS_PER_TIMER * self._timers.fired_count:
+                if self._delays * _ROUNDS_PER_DELAY >= round:
+                    raise Runaway(ENDLESS_DELAYS)
                 raise Runaway(f"nothing comes to rest in {round} rounds: do two consumers answer each other?")
             resumed = round == 0 and self._resumed
             moved = resumed or self._living(RELAY, self._relay)
@@ -324,15 +331,17 @@ class Run:
     def _wait(self) -> bool:
         """Moves the clock to the next retry. Returns whether there is one."""
         waits: list[float | None] = []
+        delays: list[float] = []
         for store in self._database.stores:
             numbers = [intake.plan.number for intake in self._intakes if intake.store is store]
             waits.append(self._database.ask(seconds_to_next_retry(store, numbers)))
             if (delayed_s := self._database.next_delayed_s(store)) is not None:
                 timer_s = self._timers.next_due_s()
-                waits.append(delayed_s if timer_s is None or delayed_s <= timer_s else None)
-        due = [wait for wait in waits if wait is not None]
+                delays += [delayed_s] if timer_s is None or delayed_s <= timer_s else []
+        due = [wait for wait in waits if wait is not None] + delays
         if not due:
             return False
+        self._delays += min(due) in delays
         # Work that is due but not done is leased by a dead process.
         by_s = min(due) + 0.01 if min(due) > 0.02 else 1.0
         self._clock.forward(by_s)

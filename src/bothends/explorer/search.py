@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
+from bothends.explorer import progress
 from bothends.explorer.databases.saved_states import ERRORS, masks_of
 from bothends.explorer.fault_order import Candidate, pairs, singles
 from bothends.explorer.findings.calls import effect_of, is_effect
@@ -18,6 +19,7 @@ from bothends.explorer.findings.refusals import Refusals, RunRefused
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
+from bothends.explorer.findings.traits import Trait, traits_of_simulation
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
 from bothends.explorer.findings.verdict import Verdict, judge, processed, wrongly_accepted
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, Ending, Simulation
@@ -44,6 +46,7 @@ class Search:
     undisturbed: Ending = field(init=False)
     references: References = field(init=False)
     refusals: Refusals = field(init=False)
+    traits: Trait = field(init=False)
     found: dict[tuple[Cause, str], Found] = field(default_factory=dict)
     met: int = 0
     moot: int = 0
@@ -54,6 +57,7 @@ class Search:
     def report(self, name: str) -> Report:
         simulation = self.simulation
         self._begin()
+        self.traits = traits_of_simulation(simulation)
         noted = list(notes(simulation, self.undisturbed, self.consumers))
         if self.budget > REPEAT_FROM and _steps(self.undisturbed) != _steps(self._watch({})[0]):
             noted.append(
@@ -72,7 +76,7 @@ class Search:
                 noted.append("a difference that did not show again, from a fresh start, is left out")
             for finding in wrong_calls(self.undisturbed.recording, self.cleared):
                 if not any((one.cause, one.consumer) == (finding.cause, finding.consumer) for one in findings):
-                    advice = remedy_for(finding.cause, finding.consumer, simulation.own, self.consumers)
+                    advice = remedy_for(finding.cause, finding.consumer, simulation.own, self.consumers, self.traits)
                     findings.append(replace(finding, advice=advice))
             findings += refused(self.refusals, simulation.own)
         noted += closing_notes(simulation)
@@ -111,6 +115,7 @@ class Search:
     def _watch(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> tuple[Ending, bool]:
         """Does a run, and returns whether it has met a refusal."""
         self.runs += 1
+        progress.current().runs = self.runs
         return self.refusals.watch(lambda: self.simulation.run(plan, detailed=detailed, noise_s=noise_s, afresh=afresh))
 
     def _run(self, plan: Plan, *, detailed: bool = False, afresh: bool = False) -> Ending:
@@ -147,7 +152,9 @@ class Search:
         recording = self.undisturbed.recording
         sound: list[tuple[Candidate, Sequence[Boundary]]] = []
         open_ = [b for b in recording.boundaries if b.number < recording.last_runs.get(b.consumer, b.number + 1)]
-        for candidate in singles(open_, self._lossy, recording.versions):
+        candidates = list(singles(open_, self._lossy, recording.versions))
+        progress.current().expected = min(self.runs + len(candidates), self.budget)
+        for candidate in candidates:
             if not self._may_run():
                 return
             if (ending := self._try({candidate.number: candidate.fault})) is not None:
@@ -301,7 +308,7 @@ class Search:
                 again = self.references.verdict(ending, plan)
         except RunRefused:
             return None
-        return None if again.ok else found.told(ending.recording, self.undisturbed.recording, self.simulation.own)
+        return None if again.ok else found.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
 
 
 def _steps(ending: Ending) -> list[tuple[Kind, str]]:

@@ -21,16 +21,16 @@ __all__ = ["Cause", "Evidence", "cause_of", "of_attempts", "of_fault", "of_outsi
 
 
 class Cause(enum.Enum):
-    """Each cause has an explanation and a remedy."""
+    """Each cause has an explanation, a remedy for a handler, and a section in docs/reference/causes.md. ``remedies.py``
+    has the remedies for other code."""
 
     ENDED_TRANSACTION = (
         "the handler ends the worker's transaction",
-        "remove its commit or rollback: the worker commits after the handler has returned, together with the inbox row; "
-        "raise an error to roll back",
+        "remove its commit or rollback: the worker commits after the handler has returned",
     )
     FAILS = (
         "the handler fails although nothing was disturbed, so nothing else of this case could be tried",
-        'fix the error; if the handler is meant to refuse this message, `raise Permanent("not for us")`',
+        "fix the error that the story shows",
     )
     NOTHING_RAN = (
         "the code has done nothing in this case, so nothing could be tried",
@@ -38,24 +38,21 @@ class Cause(enum.Enum):
     )
     RACE = (
         "what the handler has read is out of date when it goes on: another message, handled at the same time, has changed it",
-        "let the database decide: a unique constraint and `on conflict do nothing`, or arithmetic in the statement (`set units "
-        "= units - %s`) instead of a value that was read before; otherwise lock one row that both need and that exists "
-        "already, before anything is read or loaded into a session: `select 1 from orders where id = %s for update`. Locking "
-        "the rows that you count is not enough, since a lock stops no insert",
+        "before anything is read, lock one row that both need and that exists already: `select 1 from orders where id = %s "
+        "for update`",
     )
     SHARED_MEMORY = (
         "two messages that are handled at the same time use the same place in the process's memory",
-        "keep what belongs to one message in local variables, and what messages share in the database",
+        "keep what belongs to one message in local variables",
     )
     DEADLOCK = (
         "two calls lock the same rows in different orders, so the database ends one of them",
         "lock all rows first, in one order: `select 1 from accounts where id in (%s, %s) order by id for update`",
     )
     CHANGED_BEFORE_RETRY = (
-        "an outside call depends on data that another message changes before the retry, so the retry calls otherwise or not at "
-        "all",
-        "decide and call in two steps: this handler writes the decision and emits an event with all arguments of the call, "
-        "and that event's handler makes the call from the event alone",
+        "an outside call depends on data that another message changes before the retry, so the retry calls otherwise or "
+        "not at all",
+        "emit an event with all arguments of the call, and let that event's handler make the call from the event alone",
     )
     KEY_REUSED = (
         "two different calls have one idempotency key, so the other side drops or refuses the second",
@@ -63,8 +60,7 @@ class Cause(enum.Enum):
     )
     BEFORE_COMMIT = (
         "a task is queued, or a cache entry or a file is deleted, ahead of a commit that may come late or never",
-        "emit an event instead, `ctx.emit(event)`, which is published after the commit, and make the call in that event's "
-        "handler; if that queues a task, pass `ctx.message.id` as its key",
+        "emit an event instead, `ctx.emit(event)`, and make the call in that event's handler, with `ctx.message.id` as its key",
     )
     ON_COMMIT = (
         "work that on_commit does is lost if it fails, or if the process dies after the commit",
@@ -76,22 +72,19 @@ class Cause(enum.Enum):
     )
     MISSED_JOB = (
         "the work of a missed run is never done",
-        'declare the job with `missed="all"`, or let each run do all that is still open; if a run may be left out, say what '
-        "must hold with invariant=",
+        'declare the job with `missed="all"`',
     )
     VERSIONS = (
         "the result depends on the order in which versions of one key arrive",
-        'give the consumer `gap="wait"`, and each event of that key a `sequence=`; "pass" drops older versions, so it only '
-        "suits events that carry the whole state",
+        'let the consumer wait for earlier versions: `gap="wait"`, with a `sequence=` on each event of that key',
     )
     LATE_CANCEL = (
         "a timer can fire just before it is cancelled or moved, and its event is then handled afterwards",
-        "let the handler of the timer's event check that it still applies, in one statement: `update orders set status = "
-        "'expired' where id = %s and status = 'open'`; or act on the answer, `if not ctx.timers.cancel(name):`",
+        "let the handler of the timer's event change its row only if the timer still applies, such as while the order is open",
     )
     REAL_CALL = (
         "the handler calls another system, and nothing stands in for it, so the call was refused",
-        "put answering(...) or recorded(...) around a stand-in for the other system",
+        "put recorded(...) around a stand-in for the other system",
     )
     REAL_WRITE = (
         "the handler changes something outside of its database, and nothing stands in for it, so the change was refused",
@@ -99,24 +92,20 @@ class Cause(enum.Enum):
     )
     LEFT_RUNNING = (
         "work goes on after the handler has returned: the message counts as done without it, and a crash loses it",
-        "wait for the thread or task in the handler, or emit an event for work that may come later",
+        "wait for the thread or task before the handler returns",
     )
     CALL_WITHOUT_KEY = (
         "an outside call without an idempotency key is made again when the message is run again",
-        "register the handler with effects=True, and make the call first: "
-        '`receipt = ctx.once("charge", lambda key: gateway.charge(order, idempotency_key=key), result=str)`, then '
-        "`db = ctx.begin()` (if the call returns nothing, pass `result=type(None)`); an event is not sent but emitted: "
-        "`ctx.emit(event)`",
+        'make the call first, in a handler with effects=True: `receipt = ctx.once("charge", lambda key: '
+        "gateway.charge(order, idempotency_key=key), result=str)`, then `db = ctx.begin()`",
     )
     CALL_WITH_NEW_KEY = (
         "an outside call gets another idempotency key on each run, so the other side takes it for another one",
-        'derive the key from the event: `gateway.charge(order, idempotency_key=f"charge-{ctx.message.id}")`; in a loop, add '
-        "each item's number, since calls with one key count as one",
+        'derive the key from the event: `gateway.charge(order, idempotency_key=f"charge-{ctx.message.id}")`',
     )
     FILE_TWICE = (
         "a file is appended to again, or saved under a second name, when the message is run again",
-        "write the whole file, under a name that is the same in every attempt (Django's storage needs `allow_overwrite=True`); "
-        "if a copy does no harm, name the file or its folder with --ignore",
+        "write the whole file, under a name that is the same in every attempt",
     )
     CALL_LOST = (
         "an outside call is not made although the message counts as done",
@@ -128,34 +117,31 @@ class Cause(enum.Enum):
     )
     NEW_IDENTITY = (
         "an id, time or random number that changes on each run is used as identity, so the second run does not see the first",
-        "derive it from the event (`ctx.message.id`, or a field), or keep the inbox (inbox=True)",
+        "derive it from the event's id, `ctx.message.id`",
     )
     MEMORY = (
         "what has been done is remembered in the process's memory, which a crash forgets and a rollback does not undo",
-        "keep it only in the database, in the handler's transaction: the inbox (inbox=True) does it, or a row with a unique "
-        "key",
+        "keep the inbox (inbox=True), which remembers it in the handler's transaction",
     )
     OTHER_TRANSACTION = (
         "a mark or an effect is committed in a transaction of its own, apart from the rest",
-        "write everything on `ctx.connection` (or ctx.session): one transaction for mark and effects",
+        "write everything on `ctx.connection`, and leave the commit to the worker",
     )
     NO_MARK = (
         "nothing durable says that the message is done, so each copy takes effect",
-        "keep the inbox (inbox=True, the default), or write a row with a unique key in the handler's transaction",
+        "keep the inbox (inbox=True, the default)",
     )
     STALE = (
         "an older message that arrives late overwrites what a newer one has written",
-        "compare a version (or the inbox does it: inbox=True drops copies), and ignore what is older",
+        "store the event's version with the row, and change the row only for a newer one",
     )
     ORDER = (
         "the result depends on the order of messages that differ in key, topic or consumer, and no order is promised for them",
-        "make both orders end alike: let a status only move forward (`... where status = 'queued'`), write the other columns "
-        "without that condition, and store what comes early until the rest is there. Or give them one key, one topic and one "
-        "consumer. If every order is right, say what must hold with invariant=",
+        "make both orders end alike: let a status only move forward, and store what comes early until the rest is there",
     )
     SWALLOWED = (
         "the handler goes on after an error, and the message counts as done without its effect",
-        'let the error out, or `raise Transient("later") from error`: the message is retried, its transaction rolled back',
+        "let the error out, so that the message is retried: end the except clause with `raise`",
     )
     ACKNOWLEDGED_FIRST = (
         "the sender is told that the work is done before its effect is committed",
@@ -163,7 +149,7 @@ class Cause(enum.Enum):
     )
     MARKED_FIRST = (
         "an event is noted as published before the broker has confirmed it",
-        "record it after the confirmation, and publish again where that is not known",
+        "note it as published only after the confirmation",
     )
     TIMER = (
         "offsets are committed by a timer, whether or not their messages are done",
@@ -184,23 +170,16 @@ class Cause(enum.Enum):
     )
     TIMEOUT_AS_FAILURE = (
         "after a timeout the code acts as if the call had not happened, although it may have",
-        "after a timeout, a lost connection or a status of 500 or more, undo nothing and try nothing else: `raise`, so that "
-        "the same call is made again with the same key. Undo or fall back only after an answer which says that no attempt "
-        "with this key has done anything, such as 402; 401, 403, 409 and 429 do not say so. If a retry could get another "
-        "answer, first commit that decision, and let the retry follow it. If the code only notes the error and then retries, "
-        "name that column with --ignore",
+        "after a timeout or a status of 500 or more, undo nothing and try nothing else: `raise`, so that the same call is "
+        "made again with the same key",
     )
     MARKED_EARLY = (
         "the work is marked as begun or done before it is, so the next attempt skips it",
-        "write the mark (a status, a cursor, a seen id) to the database after the calls, in the transaction of the last "
-        "change, and give an idempotency key to each call that must not take effect twice. But if the mark decides who gets "
-        "something, commit it first with its owner (under ATOMIC_REQUESTS, in a view with `non_atomic_requests`), and let a "
-        "retry by that owner make the calls again instead of returning early",
+        "write the mark (a status, a cursor, a seen id) after the calls, in the transaction of the last change",
     )
     BATCHING = (
         "the result depends on which messages share a batch",
-        "make a batch do what its messages do one by one: add up rows of one key before `update ... from`, which applies only "
-        "one of them, and make outside calls per message",
+        "make a batch do what its messages do one by one, also where two of them have one key",
     )
     TASK_LOST = (
         "a task or message is never sent, although its change is committed: the next attempt finds the change, and stops",
@@ -208,11 +187,18 @@ class Cause(enum.Enum):
     )
     FAILS_AGAIN = (
         "after one fault, or for a copy, every further attempt fails",
-        "treat work that an earlier attempt has done as success (`on conflict do nothing`, an answer such as 409), fetch what "
-        "it has made, make sure that this is yours, and go on with the rest; roll back after an error",
+        "treat work that an earlier attempt has done as success, such as a row that exists or an answer of 409, and go on "
+        "with the rest",
     )
-    INVARIANT = ("the invariant does not hold although nothing was disturbed", "fix the handler or the invariant")
+    INVARIANT = (
+        "the invariant does not hold although nothing was disturbed",
+        "compare the invariant with the story, and fix the one that is wrong",
+    )
     NO_END = ("the run does not come to an end", "look at the last lines of the story for what repeats")
+    TOO_MANY_ROWS = (
+        "a table is too large for the check, which copies and compares whole tables",
+        "give the code a database with a few sample rows",
+    )
     OTHER = (
         "the disturbed run ends otherwise than the undisturbed one",
         "compare the two endings; the story shows what was done twice or not at all",

@@ -10,6 +10,7 @@ from bothends.explorer.findings.causes import Cause, Evidence
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import describe, line_at, story_of
+from bothends.explorer.findings.traits import Trait, call_at_hand, traits_of_rows
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.world.boundaries import Fault, Kind
 from bothends.explorer.world.meetings import kind_of_message
@@ -49,7 +50,7 @@ class Found:
             for other in others
         )
 
-    def told(self, recording: Recording, undisturbed: Recording, own: OwnCode | None) -> Finding:
+    def told(self, recording: Recording, undisturbed: Recording, own: OwnCode | None, traits: Trait) -> Finding:
         """``recording`` is that of the same run once more. Both recordings have the user's lines."""
         evidence = self.evidence
         plan = self.evidence.plan
@@ -68,6 +69,7 @@ class Found:
             b.consumer == evidence.consumer and said(b.text, users=b.users) == "notes that the outside call begins"
             for b in undisturbed.boundaries
         )
+        traits |= traits_of_rows(evidence) | (Trait.ONCE if once else Trait.ANY)
         is_declared = self.cause is Cause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first  # by its decorator
         where = None if is_declared else self._guilty_line(recording, undisturbed)
         return Finding(
@@ -78,7 +80,7 @@ class Found:
             tuple(story_of(recording, plan)),
             tuple(lines),
             self.runs,
-            remedy_for(self.cause, evidence.consumer, own, evidence.consumers, once=once),
+            remedy_for(self.cause, evidence.consumer, own, evidence.consumers, traits, call_at_hand(evidence)),
         )
 
     def _guilty_line(self, recording: Recording, undisturbed: Recording) -> Where | None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from bothends.explorer.findings.reports import Finding, Report, summary
+from bothends.explorer.findings.reports import Finding, Report, reference_of, summary
 from bothends.explorer.findings.stories import Line, relative
 
 __all__ = ["as_page", "as_svg"]
@@ -13,6 +14,7 @@ __all__ = ["as_page", "as_svg"]
 _ROW, _LANE, _TOP, _WIDTH = 22, 26, 16, 980
 _CHARACTER = 7.2
 _TEXT_MAX = 92
+_CODE = re.compile("`([^`]+)`")
 
 _STYLE = """
 :root { color-scheme: light dark; --ink: #1c2430; --paper: #fff; --quiet: #6b7686; --line: #c9d1dc;
@@ -20,7 +22,8 @@ _STYLE = """
 @media (prefers-color-scheme: dark) { :root { --ink: #e6eaf0; --paper: #14181f; --quiet: #98a3b3; --line: #3a4454; --bad:
   #ff7b6b; --again: #f0b85a; --good: #6fcf97; } }
 body { font: 15px/1.5 system-ui, sans-serif; color: var(--ink); background: var(--paper); max-width: 68rem; margin: 2rem auto;
-  padding: 0 1rem; }
+  padding: 0 1rem; overflow-wrap: anywhere; }
+p code, dd code { background: color-mix(in srgb, var(--line) 35%, transparent); border-radius: 3px; padding: 0 0.2em; }
 h1 { font-size: 1.5rem; } h2 { font-size: 1.2rem; margin-top: 2.5rem; } h3 { font-size: 1.05rem; margin-top: 2rem; }
 .quiet { color: var(--quiet); } .bad { color: var(--bad); } .good { color: var(--good); }
 .unchecked { color: var(--again); }
@@ -47,9 +50,9 @@ def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
     for report in reports:
         yield f'<h2 class="{"good" if report.ok else "bad" if report.findings else "unchecked"}">{escape(summary(report))}</h2>'
         for note in report.notes:
-            yield f'<p class="quiet">{escape(note)}</p>'
+            yield f'<p class="quiet">{_prose(note)}</p>'
         if report.ok:
-            yield f'<p class="quiet">not tried: {escape("; ".join(report.not_tried))}</p>'
+            yield f'<p class="quiet">not tried: {_prose("; ".join(report.not_tried))}</p>'
         for finding in report.findings:
             yield from _finding(finding)
         for reason in report.unchecked:
@@ -58,24 +61,40 @@ def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
 
 
 def _finding(finding: Finding) -> Iterator[str]:
-    yield f"<section><h3>{escape(finding.title)}</h3>"
+    yield f"<section><h3>{_prose(finding.title)}</h3>"
     yield from _evidence(finding)
-    yield f"<dt>likely cause</dt><dd>{escape(finding.cause.meaning)}</dd>"
-    yield f"<dt>remedy</dt><dd>{escape(finding.remedy)}</dd></dl></section>"
+    yield from _advice("remedy", finding)
 
 
 def _reason(reason: Finding) -> Iterator[str]:
-    yield f'<section><h3 class="unchecked">Could not check: {escape(reason.title)}</h3>'
+    yield f'<section><h3 class="unchecked">Could not check: {_prose(reason.title)}</h3>'
     yield from _evidence(reason)
-    yield f"<dt>to check it</dt><dd>{escape(reason.remedy)}</dd></dl></section>"
+    yield from _advice("to check it", reason)
+
+
+def _advice(heading: str, finding: Finding) -> Iterator[str]:
+    yield f"<dt>{heading}</dt><dd>{_prose(finding.remedy)}</dd>"
+    yield f'<dt>more</dt><dd class="quiet">{escape(reference_of(finding.cause))}</dd></dl></section>'
+
+
+def _prose(text: str) -> str:
+    """Escapes a text, and sets what it has between backticks as code."""
+    return _CODE.sub(r"<code>\1</code>", escape(text))
+
+
+def _unquoted(text: str) -> str:
+    """Removes the backticks from a text that is set as code anyway."""
+    return _CODE.sub(r"\1", text)
 
 
 def _evidence(finding: Finding) -> Iterator[str]:
     if finding.where is not None:
         yield f"<p>at <code>{escape(relative(finding.where))}</code>, in <code>{escape(finding.where.function)}</code></p>"
-    yield f'<div class="story">{as_svg(finding)}</div><dl>'
+    if finding.story:
+        yield f'<div class="story">{as_svg(finding)}</div>'
+    yield "<dl><dt>in the end</dt>" if finding.ending else "<dl>"
     for ended in finding.ending:
-        yield f'<dt>in the end</dt><dd class="bad"><code>{escape(ended)}</code></dd>'
+        yield f"<dd><code>{escape(_unquoted(ended))}</code></dd>"
 
 
 def as_svg(finding: Finding) -> str:
@@ -107,7 +126,8 @@ def _row(line: Line, x: int | None, left: int, y: int) -> Iterator[str]:
         yield f'<path class="fault" d="M{x - 6} {y - 6}L{x + 6} {y + 6}M{x + 6} {y - 6}L{x - 6} {y + 6}"/>'
     elif x is not None:
         yield f'<circle class="{line.kind}" cx="{x}" cy="{y}" r="{5 if line.kind == "outcome" else 4}"/>'
-    text = line.text if len(line.text) <= _TEXT_MAX else line.text[: _TEXT_MAX - 1] + "…"
+    text = _unquoted(line.text)
+    text = text if len(text) <= _TEXT_MAX else text[: _TEXT_MAX - 1] + "…"
     styled = f' class="{line.kind}-text"' if line.kind in ("fault", "again") else ""
     yield f'<text{styled} x="{left}" y="{y + 4}">{escape(text)}</text>'
     if line.where is not None and line.kind != "fault":

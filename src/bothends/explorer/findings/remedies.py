@@ -1,117 +1,169 @@
-"""Has the remedies for code to which those in ``Cause`` do not apply: batch handlers, and code without ``ctx``."""
+"""Chooses the one remedy that fits a cause, the code's framework, and the call at hand.
+
+A remedy is one act. Its reasons and its alternatives are in docs/reference/causes.md.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
 from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.traits import Trait, traits_of_call
 from bothends.explorer.loops.code import OwnCode
 from bothends.service import Consumer
+from bothends.testing.stand_ins import OutsideCall
 
-__all__ = ["remedy_for"]
+__all__ = ["choose_remedy", "remedy_for"]
+
+_CALL = "<call>"
+"""Stands for the name of the call at hand."""
 
 _BATCH_KEY = (
-    "derive a key from each message, since no rollback undoes a call: `for order, message in zip(orders, ctx.messages):` "
+    "derive a key from each message: `for order, message in zip(orders, ctx.messages):` "
     '`gateway.charge(order, idempotency_key=f"charge-{message.id}")`'
 )
-_BATCH: Mapping[Cause, str] = {
-    Cause.CALL_WITHOUT_KEY: _BATCH_KEY,
-    Cause.CALL_WITH_NEW_KEY: _BATCH_KEY,
-    Cause.KEY_REUSED: _BATCH_KEY,
-    Cause.NEW_IDENTITY: "derive it from each event (a field, or its id in `ctx.messages`), or keep the inbox (inbox=True)",
-    Cause.EVENT_TWICE: "emit it, `ctx.emit(event, cause=order)`: it is published once the handler's transaction has committed",
-    Cause.BEFORE_COMMIT: "emit an event instead, `ctx.emit(event, cause=order)`, and make the call in that event's handler",
-    Cause.ON_COMMIT: "emit an event instead, `ctx.emit(event, cause=order)`, and do the work in that event's handler",
-}
-
-_KEY = (
-    "derive a key from the message's id, since no rollback undoes a call: "
-    '`gateway.charge(order, idempotency_key=f"charge-{id}")`'
+_ONCE_KEY = (
+    "make each call within `ctx.once`, with the key that it gives: "
+    '`ctx.once("charge", lambda key: gateway.charge(order, idempotency_key=key), result=str)`'
 )
+_OWN_KEY = 'derive a key from the message\'s id: `gateway.charge(order, idempotency_key=f"charge-{id}")`'
+_SAME_KEY = "a key that is the same in every attempt"
 _INBOX = (
-    'make all changes under `if service.inbox.add(db, "payments", id=id):`, in the same transaction, with an id that each '
-    "copy has, and commit once, at the end"
+    'make all changes in one transaction, under `if service.inbox.add(db, "payments", id=id):`, with an id that each copy has'
 )
-_OWN: Mapping[Cause, str] = {
-    Cause.CALL_WITHOUT_KEY: _KEY,
-    Cause.CALL_WITH_NEW_KEY: _KEY,
-    Cause.CALL_LOST: "make the call before the inbox row is committed, and " + _KEY,
-    Cause.KEY_REUSED: 'add what tells the calls apart, and stays the same in a retry: `f"refund-{id}-{number}"`',
-    Cause.CHANGED_BEFORE_RETRY: "commit the decision first, as a row with all arguments of the call. Then make the call from "
-    "that row alone, also in a retry that finds it, and mark the row as done",
-    Cause.BEFORE_COMMIT: "make the call after the commit, also in a retry that finds the work done; or let the relay publish "
-    "an event for it: `service.outbox.add(db, event)`",
-    Cause.NEW_IDENTITY: "derive it from the message, so that each run makes the same call",
-    Cause.EVENT_TWICE: Cause.EVENT_LOST.remedy,
-    Cause.OTHER_TRANSACTION: _INBOX,
-    Cause.NO_MARK: _INBOX,
-    Cause.MEMORY: _INBOX,
-    Cause.STALE: _INBOX,
-    Cause.SWALLOWED: "end the except clause with `raise`, so that the message comes again; a loop that only leaves out the "
-    "commit loses it too, since the next commit covers it",
-    Cause.FAILS: 'fix the error; a function that is meant to refuse this message can `raise Permanent("not for us")`',
-    Cause.NOTHING_RAN: "return messages from the case (for a loop: of a topic that it subscribes to), and open the database "
-    "connection in the function, not at import; loop= needs a confluent-kafka Consumer, so for any other "
-    "loop pass the function that takes one message as calls=",
+_MARK = {
+    Trait.PLAIN | Trait.DJANGO: "begin one `transaction.atomic()` with `_, is_new = Handled.objects.get_or_create(id=id)`, "
+    "for an id that each copy has, and make the changes only if the row is new",
+    Trait.PLAIN | Trait.SQLALCHEMY: "begin the transaction with `session.add(Handled(id=id)); session.flush()`, for an id "
+    "that each copy has, and skip the changes if that raises IntegrityError",
+    Trait.PLAIN: "begin the transaction with `insert into handled (id) values (...) on conflict do nothing`, for an id that "
+    "each copy has, and skip the changes if no row was written",
+    Trait.OWN: _INBOX,
 }
+_LOCK = "before anything is read, lock one row that both need and that exists already"
+_ALSO_IN_A_RETRY = "also where a retry finds the work done, instead of returning early"
 
-_PLAIN_KEY = (
-    "send a key that is the same in every attempt, and different for every other call: "
-    '`headers={"Idempotency-Key": f"charge-{order_id}"}`. The body must be the same too, so leave a time out, or '
-    "commit it first. (A mail server takes no key. Only if a rare copy of a call does no harm, say so: "
-    "`--ignore send_mail`.)"
-)
-_MARK = (
-    "begin the transaction with a row that only one attempt can write, `insert into handled (id) values (...) on conflict do "
-    "nothing` with an id that each copy has, and skip the changes if no row was written. Commit once, after all changes; "
-    "sqlite3's `executescript` commits by itself, so use `execute`. (bothends has this table as `inbox.add`.)"
-)
-_ALSO_IN_A_RETRY = (
-    "after the commit (in Django: `transaction.on_commit`), and also where a retry finds the work done, instead of returning "
-    "early. Or write a row for it in the same transaction, which a periodic task sends and then deletes; name that task with "
-    "--then. (bothends has this as `outbox.add`.)"
-)
-_PLAIN: Mapping[Cause, str] = {
-    **_OWN,
-    Cause.CALL_WITHOUT_KEY: _PLAIN_KEY,
-    Cause.CALL_WITH_NEW_KEY: _PLAIN_KEY,
-    Cause.TASK_LOST: "make the call " + _ALSO_IN_A_RETRY,
-    Cause.EVENT_LOST: "publish it " + _ALSO_IN_A_RETRY,
-    Cause.EVENT_TWICE: "publish it " + _ALSO_IN_A_RETRY,
-    Cause.BEFORE_COMMIT: "make the call " + _ALSO_IN_A_RETRY,
-    Cause.NEW_IDENTITY: "derive it from the arguments, or commit it first and read it back in a retry",
-    Cause.OTHER_TRANSACTION: "make all changes in one transaction (in Django: `transaction.atomic()`), and " + _MARK,
-    Cause.RACE: "let the database decide: a unique constraint and `on conflict do nothing`, or one statement that tests and "
-    "changes the same row, `set units = units - 1 where units > 0` (in Django: `filter(...).update(...)` with "
-    "`F`); skip the rest if it changes no row. Write only the columns that you change (`save(update_fields=...)`). "
-    "If the test reads other rows, read and write in one transaction, which first locks one row that both calls "
-    "need and that exists already: `for update`, `select_for_update()`, or on SQLite `begin immediate`. A lock on "
-    "the rows that you count stops no insert",
+_REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
+    Cause.CALL_WITHOUT_KEY: {
+        Trait.MAIL: "a mail server takes no key, so a retry can always repeat a mail; if a copy does no harm, say so: "
+        f"`--ignore {_CALL}`",
+        Trait.BATCH: _BATCH_KEY,
+        Trait.ONCE: _ONCE_KEY,
+        Trait.QUEUE: "give the job an id that is the same in every attempt, by which the queue or the job drops a copy, and "
+        'name that parameter: `recorded(queue, key="job_id")`',
+        Trait.OWN | Trait.HTTP: f'send {_SAME_KEY}: `headers={{"Idempotency-Key": f"charge-{{order_id}}"}}`',
+        Trait.HTTP: f'send {_SAME_KEY}: `headers={{"Idempotency-Key": f"charge-{{ctx.message.id}}"}}`',
+        Trait.PLAIN: f'give {_CALL} {_SAME_KEY}: `idempotency_key=f"charge-{{order_id}}"`',
+        Trait.OWN: _OWN_KEY,
+    },
+    Cause.CALL_WITH_NEW_KEY: {
+        Trait.BATCH: _BATCH_KEY,
+        Trait.ONCE: _ONCE_KEY,
+        Trait.PLAIN: 'give the call a key that is made from the arguments, such as `f"charge-{order_id}"`, in place of the '
+        "one that your code or its SDK makes anew each time",
+        Trait.OWN: _OWN_KEY,
+    },
+    Cause.KEY_REUSED: {
+        Trait.BATCH: _BATCH_KEY,
+        Trait.OWN: 'add what tells the calls apart, and stays the same in a retry: `f"refund-{id}-{number}"`',
+    },
+    Cause.CALL_LOST: {
+        Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}",
+        Trait.OWN: "make the call before the inbox row is committed",
+    },
+    Cause.TASK_LOST: {Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}"},
+    Cause.EVENT_LOST: {Trait.PLAIN: f"publish it {_ALSO_IN_A_RETRY}"},
+    Cause.EVENT_TWICE: {
+        Trait.BATCH: "emit it, `ctx.emit(event, cause=order)`: it is published once the handler's transaction has committed",
+        Trait.PLAIN | Trait.DJANGO: "publish it after the commit: `transaction.on_commit(lambda: ...)`",
+        Trait.PLAIN: "publish it after the commit",
+        Trait.OWN: Cause.EVENT_LOST.remedy,
+    },
+    Cause.BEFORE_COMMIT: {
+        Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and make the call in that event's handler",
+        Trait.OWN | Trait.DJANGO: "make the call after the commit: `transaction.on_commit(lambda: ...)`",
+        Trait.OWN: "make the call after the commit",
+    },
+    Cause.ON_COMMIT: {
+        Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and do the work in that event's handler",
+        Trait.OWN: f"do that work {_ALSO_IN_A_RETRY}",
+    },
+    Cause.CHANGED_BEFORE_RETRY: {
+        Trait.OWN: "commit a row with all arguments of the call first, and make the call from that row alone, also in a retry",
+    },
+    Cause.NEW_IDENTITY: {
+        Trait.BATCH: "derive it from each event's id in `ctx.messages`",
+        Trait.PLAIN: "derive it from the arguments, so that each attempt has the same",
+        Trait.OWN: "derive it from the message, so that each attempt has the same",
+    },
+    Cause.RACE: {
+        Trait.DOUBLED_ROW | Trait.DJANGO: "give the model a `UniqueConstraint`, and make the row with `get_or_create`",
+        Trait.DOUBLED_ROW | Trait.SQLALCHEMY: "give the table a `UniqueConstraint`, and add the row with your dialect's "
+        "`insert(...).on_conflict_do_nothing()`",
+        Trait.DOUBLED_ROW: "give the table a unique constraint, and insert with `on conflict do nothing`",
+        Trait.OWN | Trait.SQLITE | Trait.DJANGO: "read and write in one `transaction.atomic()` that locks at its start, for "
+        'which SQLite needs `"OPTIONS": {"transaction_mode": "IMMEDIATE"}` in DATABASES',
+        Trait.OWN | Trait.SQLITE | Trait.SQLALCHEMY: "take SQLite's lock before anything is read: "
+        '`session.connection().exec_driver_sql("begin immediate")`',
+        Trait.OWN | Trait.SQLITE: "read and write in one transaction that starts with `begin immediate`",
+        Trait.DJANGO: f"{_LOCK}, within `transaction.atomic()`: `Order.objects.select_for_update().get(id=id)`",
+        Trait.SQLALCHEMY: f"{_LOCK}: `session.get(Order, id, with_for_update=True)`",
+    },
+    Cause.DEADLOCK: {
+        Trait.DJANGO: "lock all rows first, in one order: "
+        '`list(Account.objects.select_for_update().filter(id__in=ids).order_by("id"))`',
+        Trait.SQLALCHEMY: "lock all rows first, in one order: "
+        "`session.scalars(select(Account).where(Account.id.in_(ids)).order_by(Account.id).with_for_update()).all()`",
+    },
+    Cause.FILE_TWICE: {Trait.DJANGO: f"{Cause.FILE_TWICE.remedy}, for which a storage needs `allow_overwrite=True`"},
     Cause.NO_MARK: _MARK,
     Cause.MEMORY: _MARK,
-    Cause.STALE: "store the message's version or time with the row, and change it only for a newer one: `update ... where "
-    "version < ?`. If messages have neither, " + _MARK,
-    Cause.SWALLOWED: "let the error out, so that the call is made again: end the except clause with `raise`, and raise the "
-    "errors that `gather(return_exceptions=True)` returns; a nack or a reject needs `requeue=True`",
-    Cause.FAILS: "correct the sample arguments, or add the rows that they name to the database; if the error follows from a "
-    "stand-in's answer, give the real one with --answer (in pytest: stand_ins=)",
-    Cause.NO_END: "see what the story repeats; if the code waits for a certain answer, give it with --answer (in pytest: "
-    "stand_ins=)",
-    Cause.NOTHING_RAN: "give sample arguments, and rows in the database, with which the code does its work; wrap mocks of your "
-    "own in recorded(...)",
+    Cause.STALE: {
+        Trait.PLAIN: "store the message's version with the row, and change the row only for a newer one",
+        Trait.OWN: _INBOX,
+    },
+    Cause.OTHER_TRANSACTION: {
+        Trait.PLAIN | Trait.DJANGO: "make all changes within one `transaction.atomic()`",
+        Trait.PLAIN | Trait.SQLALCHEMY: "make all changes in one session, with one `commit()` at the end",
+        Trait.PLAIN: "make all changes in one transaction, and commit once, at the end",
+        Trait.OWN: _INBOX,
+        Trait.DJANGO: "write everything on the handler's own connection, and leave the commit to the worker",
+        Trait.SQLALCHEMY: "write everything on `ctx.session`, and leave the commit to the worker",
+    },
+    Cause.SWALLOWED: {Trait.OWN: "let the error out, so that the work is tried again: end the except clause with `raise`"},
+    Cause.FAILS: {
+        Trait.PLAIN | Trait.HTTP: "give the answer that the code expects from the server with --answer (in pytest: stand_ins=)",
+        Trait.PLAIN: "give sample arguments with which the code succeeds, on rows that are in the database",
+    },
+    Cause.NO_END: {
+        Trait.PLAIN | Trait.HTTP: "give the answer that the code waits for with --answer (in pytest: stand_ins=)",
+    },
+    Cause.NOTHING_RAN: {
+        Trait.PLAIN: "give sample arguments with which the code does its work, on rows that are in the database",
+        Trait.OWN: "let the case return messages with which the code does its work",
+    },
 }
+"""The first entry whose traits are all present applies. Without one, the cause's own remedy does."""
 
 
-def remedy_for(cause: Cause, name: str, own: OwnCode | None, consumers: Mapping[str, Consumer], *, once: bool = False) -> str:
-    """Returns the remedy for the code called ``name``, or nothing if that of the cause applies. ``once`` says that it uses
-    ``ctx.once``."""
+def choose_remedy(cause: Cause, traits: Trait, call: str = "it") -> str:
+    fitting = (text for needed, text in _REMEDIES.get(cause, {}).items() if needed in traits)
+    return next(fitting, cause.remedy).replace(_CALL, call)
+
+
+def remedy_for(
+    cause: Cause,
+    name: str,
+    own: OwnCode | None,
+    consumers: Mapping[str, Consumer],
+    traits: Trait = Trait.ANY,
+    call: OutsideCall | None = None,
+) -> str:
+    """Returns the remedy for the code called ``name``. ``traits`` are those that the caller knows beyond its kind."""
     if own is not None and name == own.name:
         if cause is Cause.ACKNOWLEDGED_FIRST and own.late_remedy:
             return own.late_remedy
-        return (_PLAIN if own.is_plain else _OWN).get(cause, "")
-    if once and cause in (Cause.CALL_WITHOUT_KEY, Cause.CALL_WITH_NEW_KEY):
-        return (
-            "make each call within `ctx.once`, and send the key that it gives: "
-            '`ctx.once("charge", lambda key: gateway.charge(order, idempotency_key=key), result=str)`'
-        )
-    return _BATCH.get(cause, "") if name in consumers and consumers[name].has_batch_handlers else ""
+        traits |= Trait.OWN | Trait.PLAIN if own.is_plain else Trait.OWN
+    elif name in consumers and consumers[name].has_batch_handlers and Trait.ONCE not in traits:
+        traits |= Trait.BATCH
+    return choose_remedy(cause, traits | traits_of_call(call), "it" if call is None else call.name)

@@ -10,9 +10,9 @@ from bothends.explorer.findings.stories import Line, relative
 from bothends.explorer.world.boundaries import Boundary, Fault
 from bothends.testing.guard import Where
 
-__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "summary", "total"]
+__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "reference_of", "summary", "total"]
 
-UNCHECKED = frozenset({Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE})
+UNCHECKED = frozenset({Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE, Cause.TOO_MANY_ROWS})
 """The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
 
 _MARKS = {"step": " ", "fault": "✗", "again": "↻", "outcome": "="}
@@ -77,7 +77,7 @@ class Report:
     not_tried: tuple[str, ...] = ()
     unchecked: tuple[Finding, ...] = ()
     """Why the code, or a path through it, could not be checked: a refused call or write, code that fails or does nothing
-    without any fault, or a run without end. These say nothing about its safety."""
+    without any fault, a run without end, or too many rows. These say nothing about its safety."""
 
     @property
     def ok(self) -> bool:
@@ -117,6 +117,11 @@ def total(name: str, reports: Sequence[Report]) -> str:
     return f"{name}: {', '.join(results)}, {work}"
 
 
+def reference_of(cause: Cause) -> str:
+    """Returns where the reasons and the other remedies are."""
+    return f"bothends' docs/reference/causes.md#{cause.name.lower()}"
+
+
 def _counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
@@ -135,6 +140,7 @@ def _lines(report: Report) -> Iterator[str]:
         yield f"could not check: {reason.title}"
         yield from _evidence(reason)
         yield f"  to check it: {reason.remedy}"
+        yield f"  more: {reference_of(reason.cause)}"
 
 
 def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
@@ -142,6 +148,7 @@ def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
     yield from _evidence(finding)
     yield f"  likely cause: {finding.cause.meaning}"
     yield f"  remedy: {finding.remedy}"
+    yield f"  more: {reference_of(finding.cause)}"
     if finding.runs > 1:
         yield f"  ({finding.runs} runs end like this; this is the shortest)"
 
@@ -149,7 +156,8 @@ def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
 def _evidence(finding: Finding) -> Iterator[str]:
     if finding.where is not None:
         yield f"  at {relative(finding.where)}, in {finding.where.function}"
-    yield ""
+    if finding.story:
+        yield ""
     width = max((len(line.actor) for line in finding.story), default=0)
     actor = None
     for line in finding.story:

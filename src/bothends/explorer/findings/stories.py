@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,7 +11,7 @@ from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Pla
 from bothends.explorer.world.meetings import Meeting
 from bothends.explorer.world.recorder import Occurrence, Recording
 from bothends.explorer.world.report_values import shown
-from bothends.explorer.world.statements import said
+from bothends.explorer.world.statements import is_housekeeping, said
 from bothends.testing.guard import Where
 
 __all__ = ["LINES_MAX", "Line", "describe", "line_at", "relative", "story_of"]
@@ -21,8 +20,6 @@ LINES_MAX = 60
 _ROWS_MAX = 5
 _NEIGHBOURS_MAX = 3
 """Largest number of messages of one consumer that are shown completely."""
-_SETTING_UP = re.compile(r"pragma |set time zone|select (sqlite_|set_config\(.timezone|pg_catalog\.version)", re.IGNORECASE)
-"""What an ORM says on each new connection."""
 _GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
 _BROKER, _CLOCK = "broker", "clock"
 
@@ -166,7 +163,7 @@ def _is_told(boundary: Boundary, about: set[tuple[str, str]]) -> bool:
         return False
     if boundary.kind in (Kind.DELIVER, Kind.RECEIVE, Kind.COMMIT, Kind.ACK, Kind.CALL, Kind.BEGIN):
         return True
-    if boundary.users and _SETTING_UP.match(boundary.text):
+    if boundary.users and is_housekeeping(boundary.text):
         return False
     if boundary.users:
         return _text(boundary) not in ("keeps its books", "registers the consumer", "asks the inbox")

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Set
+from dataclasses import replace
 
 from bothends.explorer.findings.calls import same_keys, too_early
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.own_causes import without_faults
 from bothends.explorer.findings.refusals import Refusals
+from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import Line, line_at, story_of
 from bothends.explorer.loops.code import OwnCode
+from bothends.explorer.runs import ENDLESS_DELAYS
 from bothends.explorer.simulations import Ending
-from bothends.explorer.world.boundaries import Boundary
+from bothends.explorer.world.boundaries import Boundary, Kind
 from bothends.explorer.world.recorder import Recording
 from bothends.testing.guard import Action
 from bothends.testing.stand_ins import Role
@@ -28,9 +31,10 @@ _FAKE = (
 _PLAIN = {
     Action.CALL: _FAKE,
     Action.WRITE: _FAKE,
-    Action.LEFT: "wait for it before the function returns, or queue a task for it",
+    Action.LEFT: "wait for it before the function returns",
 }
 _ONLY_AFTER_A_FAULT = "only a fault leads there; the runs that did not get there were checked"
+_END_THE_CHAIN = "give the case data with which the chain ends after a few events"
 _EARLY = {
     Role.TASK: "the task can start before the commit, and not find its rows",
     Role.EVICTION: "a reader can fill the cache with the old value before the commit, and that value stays",
@@ -73,10 +77,11 @@ def failures(undisturbed: Ending, own: OwnCode | None) -> list[Finding]:
     if found:
         return list(found.values())
     if own is not None and (finding := without_faults(own, undisturbed)) is not None:
-        return [finding]
+        return [_with_remedy_for_last_call(finding, own, recording)]
     errors = [one.text for one in recording.occurrences if one.kind == "outcome" and ": " in one.text][-1:]
     if undisturbed.runaway is not None:
-        return [Finding(Cause.NO_END, "", (), None, story, (undisturbed.runaway, *errors))]
+        advice = _END_THE_CHAIN if undisturbed.runaway == ENDLESS_DELAYS else ""
+        return [Finding(Cause.NO_END, "", (), None, story, (undisturbed.runaway, *errors), advice=advice)]
     if (violation := undisturbed.violation) is not None:
         return [
             Finding(Cause.INVARIANT, "", (), violation.where, story, (f"the invariant does not hold: {violation}", *errors))
@@ -84,6 +89,14 @@ def failures(undisturbed: Ending, own: OwnCode | None) -> list[Finding]:
     if own is None and not any(one.kind == "ran" for one in recording.occurrences) and not recording.given_up:
         return [Finding(Cause.NOTHING_RAN, "", (), None, story, ("no message was handled",))]
     return []
+
+
+def _with_remedy_for_last_call(finding: Finding, own: OwnCode, recording: Recording) -> Finding:
+    """Code that fails or waits right after a call has probably missed something in the stand-in's answer."""
+    last = next((b.call for b in reversed(recording.boundaries) if b.users and b.kind in (Kind.SQL, Kind.CALL)), None)
+    if last is None or finding.cause not in (Cause.FAILS, Cause.NO_END):
+        return finding
+    return replace(finding, advice=remedy_for(finding.cause, own.name, own, {}, call=last))
 
 
 def wrong_calls(recording: Recording, cleared: Set[str]) -> Iterator[Finding]:

@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from bothends.explorer.world.boundaries import Kind
 
-__all__ = ["kind_of", "may_write", "said", "tables_in", "touches_timer", "writes"]
+__all__ = ["is_formatting", "is_housekeeping", "kind_of", "may_write", "said", "tables_in", "touches_timer", "writes"]
 
 _KINDS = {"begin": Kind.BEGIN, "commit": Kind.COMMIT, "end": Kind.COMMIT, "rollback": Kind.ROLLBACK}
 _WRITING = re.compile(
@@ -24,6 +24,14 @@ _COLUMNS = re.compile(r"^(select) [^()]{40,}? (from )", re.IGNORECASE)
 """The list of columns that an ORM writes, which would push the table and the condition out of a report."""
 _JOINED = re.compile(r"""(\bbothends_|"?\bbothends"?\.)(inbox|outbox|consumer|timers)|\.inbox \(consumer, source, id, hash\b""")
 """Statements that ``inbox.add``, ``outbox.add`` and ``timers`` make on the user's connection."""
+
+_SAVEPOINT = re.compile(r'"?\b(s-?\d+_x\d+|sa_savepoint_\d+|_pg3_\d+)\b"?')
+"""The names that Django, SQLAlchemy and psycopg make up. Django's differ from process to process."""
+_HOUSEKEEPING = re.compile(
+    r"pragma |set time zone|show \w|select (sqlite_|set_config\(.timezone|pg_catalog\.version|current_schema\(\)$|1$)"
+    rf"|(release )?(savepoint )?{_SAVEPOINT.pattern}$",
+    re.IGNORECASE,
+)
 
 _SETS = "sets the timer"
 _CANCELS = "cancels the timer, if it still waits"
@@ -83,6 +91,16 @@ def may_write(text: str) -> bool:
     return writes(text) or _FUNCTION.match(text) is not None
 
 
+def is_housekeeping(text: str) -> bool:
+    """Returns whether a framework sends this for itself: to set up or test a connection, or for a savepoint."""
+    return _HOUSEKEEPING.match(text) is not None
+
+
+def is_formatting(text: str) -> bool:
+    """Returns whether Django only has SQLite quote the parameters of a statement, for its log. That cannot fail."""
+    return text.startswith("SELECT QUOTE(?)")
+
+
 def touches_timer(text: str) -> bool:
     """Returns whether a statement is that of ``timers.set`` or ``timers.cancel``."""
     return said(text, users=True) in (_SETS, _CANCELS)
@@ -105,6 +123,8 @@ def said(text: str, *, users: bool) -> str:
             if pattern.search(plain):
                 return words
         return "keeps its books"
+    if "savepoint" in plain[:25].lower():
+        plain = _SAVEPOINT.sub("", plain).rstrip()
     if len(plain) > _TEXT_MAX:
         plain = _COLUMNS.sub(r"\1 … \2", plain, count=1)
     return plain if len(plain) <= _TEXT_MAX else plain[: _TEXT_MAX - 1] + "…"

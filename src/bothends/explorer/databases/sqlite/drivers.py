@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from bothends.explorer.databases.connections import Explored, ExploredAsyncConnection, ExploredConnection, Scene
 from bothends.explorer.world.boundaries import Kind
 from bothends.explorer.world.clock import lend_to_sqlite
-from bothends.explorer.world.statements import kind_of, writes
+from bothends.explorer.world.statements import is_formatting, kind_of, writes
 from bothends.stores import Store
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.guard import Guard, Phase
@@ -77,6 +77,8 @@ def _locked(error: sqlite3.Error) -> bool:
 def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False) -> Any:
     scene: Scene | None = driver.scene
     if scene is None or driver.ours or not scene.recording.running:
+        return do()
+    if is_formatting(text) and not (scene.recording.dead or scene.recording.over):
         return do()
     kind = kind_of(text)
     durable = kind is Kind.COMMIT or (

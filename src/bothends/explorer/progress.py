@@ -1,0 +1,184 @@
+"""Shows how far a check has got, and names the call that takes most of its time.
+
+A thread of its own reads the real clock and samples the stacks. It starts before the simulation does, takes no part in it,
+and writes to nothing but its stream, so it changes no story.
+"""
+
+from __future__ import annotations
+
+import linecache
+import re
+import shutil
+import sys
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from time import perf_counter  # which the simulation leaves alone
+from types import FrameType
+from typing import NamedTuple, TextIO
+
+from bothends.core.terminal import inert
+from bothends.explorer.findings.stories import relative
+from bothends.testing.guard import Where, is_users
+
+__all__ = ["Progress", "current", "shown_on"]
+
+QUIET_S = 1.0
+"""Seconds for which a check is neither shown nor sampled."""
+TICK_S = 0.1
+FIRST_LINE_S, LINES_APART_MAX_S = 15.0, 120.0
+"""Without a terminal, each line comes after twice the time of the one before, up to this distance."""
+SAMPLES_MIN = 40
+_FRAMES_MAX = 200
+_CALLS_MAX = 1_000
+_CLEAR = "\r\x1b[K"
+_WAITING = ("threading", "selectors", "queue")
+_HASHING = re.compile(r"pbkdf2|scrypt|bcrypt|argon2|hashpw|checkpw|passlib|pwdlib|werkzeug\.security|auth\.hashers")
+_DJANGOS_HASHERS = "django.contrib.auth.hashers"
+
+_shown: ContextVar[Progress | None] = ContextVar("bothends_progress", default=None)
+
+
+class Call(NamedTuple):
+    """What a thread does at one moment."""
+
+    where: Where | None
+    """The innermost line of the user's code."""
+    modules: tuple[str, ...]
+    """The libraries' modules within that line, from the innermost."""
+    function: str
+    """The innermost function of a library, if there is one."""
+
+    @property
+    def is_hashing(self) -> bool:
+        line = linecache.getline(self.where.file, self.where.line) if self.where and not self.modules else ""
+        return _HASHING.search(" ".join((*self.modules, line))) is not None
+
+
+def call_in(innermost: FrameType) -> Call | None:
+    """Returns None if the thread waits, or does the check's own work."""
+    frame: FrameType | None = innermost
+    modules: dict[str, None] = {}
+    for _ in range(_FRAMES_MAX):
+        if frame is None:
+            break
+        code = frame.f_code
+        module = str(frame.f_globals.get("__name__"))
+        if is_users(code.co_filename):
+            where = Where(code.co_filename, frame.f_lineno, code.co_name)
+            return Call(where, tuple(modules), innermost.f_code.co_name if modules else "")
+        if module.startswith("bothends.") or (frame is innermost and module in _WAITING):
+            break
+        modules[module] = None
+        frame = frame.f_back
+    call = Call(None, tuple(modules), innermost.f_code.co_name)
+    return call if call.is_hashing else None  # such as a framework's own view that logs in
+
+
+class Progress:
+    """The search sets ``runs``, and ``expected``, the smallest number of runs that it will take."""
+
+    def __init__(self, name: str = "", stream: TextIO | None = None) -> None:
+        self.runs = 0
+        self.expected = 0
+        self._prefix = f"checking {name}: "
+        self._stream = stream
+        self._is_live = stream is not None and stream.isatty()
+        self._live_text = ""
+        self._next_line_s = FIRST_LINE_S
+        self._samples = 0
+        self._calls: Counter[Call] = Counter()
+        self.has_named_a_call = False
+
+    def show(self, passed_s: float) -> None:
+        expected = f" of at least {self.expected}" if self.expected > self.runs else ""
+        text = f"run {self.runs}{expected}" if self.runs else "prepares the first run"
+        text = f"{text}, {passed_s:.0f} s"
+        if self._is_live:
+            self._replace_live_line(inert(self._prefix + text)[: shutil.get_terminal_size().columns - 1])
+        elif passed_s >= self._next_line_s:
+            self._next_line_s = passed_s + min(passed_s, LINES_APART_MAX_S)
+            self._say(text)
+
+    def add_sample(self, calls: set[Call]) -> None:
+        """Counts what the threads do at one moment, and names a call that has more than half of all samples."""
+        self._samples += 1
+        self._calls.update(call for call in calls if call in self._calls or len(self._calls) < _CALLS_MAX)
+        if self._samples < SAMPLES_MIN or self.has_named_a_call:
+            return
+        for call in calls:
+            if 2 * self._calls[call] > self._samples:
+                self.has_named_a_call = True
+                self._say(_describe(call))
+                return
+
+    def clear(self) -> None:
+        self._replace_live_line("")
+
+    def _replace_live_line(self, text: str) -> None:
+        if text != self._live_text:
+            self._live_text = text
+            self._write(_CLEAR + text)
+
+    def _say(self, text: str) -> None:
+        self.clear()
+        self._write(inert(self._prefix + text) + "\n")
+
+    def _write(self, text: str) -> None:
+        if self._stream is not None:
+            self._stream.write(text)
+            self._stream.flush()
+
+
+def _describe(call: Call) -> str:
+    place = f" at {relative(call.where)}" if call.where else ""
+    if not call.is_hashing:
+        what = f"{call.modules[0]}.{call.function}" if call.modules else "the call"
+        return f"most of the time goes into {what}{place}, in each run again; put something quick in its place for the check"
+    if _DJANGOS_HASHERS in call.modules:
+        act = f'set PASSWORD_HASHERS = ["{_DJANGOS_HASHERS}.MD5PasswordHasher"] in settings that only the check uses'
+    else:
+        act = "let it use the fewest rounds, in settings that only the check uses"
+    return f"most of the time goes into hashing a password{place}; {act}"
+
+
+def current() -> Progress:
+    """Returns the progress that is shown, or one that nobody sees."""
+    return _shown.get() or Progress()
+
+
+@contextmanager
+def shown_on(stream: TextIO, name: str) -> Iterator[None]:
+    """Shows the progress of the exploration within the block."""
+    progress = Progress(name, stream)
+    going_on = threading.Lock()  # the simulation changes how an Event waits
+    going_on.acquire()
+    bystanders = set(sys._current_frames()) - {threading.get_ident()}
+    thread = threading.Thread(target=_follow, args=(progress, going_on, bystanders), name="bothends-progress", daemon=True)
+    thread.start()
+    token = _shown.set(progress)
+    try:
+        yield
+    finally:
+        _shown.reset(token)
+        going_on.release()
+        thread.join()
+        progress.clear()
+
+
+def _follow(progress: Progress, going_on: threading.Lock, bystanders: set[int]) -> None:
+    begun_s = perf_counter()
+    wait_s = QUIET_S
+    while not going_on.acquire(timeout=wait_s):
+        wait_s = TICK_S
+        progress.show(perf_counter() - begun_s)
+        if progress.runs and not progress.has_named_a_call:
+            progress.add_sample(_sample_calls(bystanders))
+
+
+def _sample_calls(bystanders: set[int]) -> set[Call]:
+    """Keeps no frame, since that would keep the code's objects alive."""
+    calls = (call_in(frame) for thread, frame in sys._current_frames().items() if thread not in bystanders)
+    return {call for call in calls if call is not None}
