@@ -18,6 +18,7 @@ from bothends.cli.options import AppArgument, AppOption, Json
 if TYPE_CHECKING:
     from bothends.explorer.cases import Case
     from bothends.explorer.findings.reports import Report
+    from bothends.explorer.functions.plain_caller import Caller
 
 __all__ = ["check"]
 
@@ -37,8 +38,8 @@ def check(
         typer.Option(
             "--call",
             metavar="ARGUMENTS",
-            help="For a function: \"7, reason='late'\". For a view or a route: 'POST /pay "
-            "card=1'. May be given more than once.",
+            help="For a function, Python: \"Order.objects.get(pk=7), reason='late'\". For a view or an application: 'POST "
+            "/pay card=1'. For a command, its command line. May be given more than once.",
         ),
     ] = None,
     answers: Annotated[
@@ -49,6 +50,10 @@ def check(
     ] = None,
     then: Annotated[
         str | None, typer.Option(metavar="MODULE:FUNCTION", help="Runs an hour after a function's calls, such as a sweeper.")
+    ] = None,
+    within: Annotated[
+        str | None,
+        typer.Option(metavar="MODULE:FUNCTION", help="Makes the context of each call, such as 'main:app.app_context()'."),
     ] = None,
     user: Annotated[str | None, typer.Option(metavar="NAME", help="Django's user who is logged in.")] = None,
     ignore: Annotated[
@@ -76,27 +81,29 @@ def check(
     """Run your code with a crash, an error, a duplicate or a race at every point where there can be one, and compare how it
     ends. What it prints is not shown, since it runs many times.
 
-    APP is a function as it is, such as tasks:charge_order, or an application whose cases are marked with
-    @bothends.explorer.case. Exit 1 where something is found, 2 where there is no case, and 3 where nothing is found but
-    something could not be checked.
+    APP is code as it is, such as tasks:charge_order, shop.models:Order.pay, manage.py:remind or 'main:create_app()', or an
+    application whose cases are marked with @bothends.explorer.case. Exit 1 where something is found, 2 where there is no
+    case, and 3 where nothing is found but something could not be checked.
     """
     from bothends.config.resolving import app_name
-    from bothends.explorer.check_targets import code_named
+    from bothends.explorer.check_targets import Names
     from bothends.explorer.findings.reports import as_text
     from bothends.explorer.world.interrupts import ending_at_once
 
     name = app_name(app or app_option)
     options: dict[str, Any] = {"depth": depth, "budget": budget, "seed": seed, "ignore": ignore or []}
-    if (code := code_named(name)) is None:
-        if calls or answers or then or user:
+    names = Names()
+    if (named := names.code(name)) is None:
+        if calls or answers or then or within or user:
             raise output.WrongUse(
-                f"--call, --answer, --then and --user are for a function; write {name.partition(':')[0]}:NAME"
+                f"--call, --answer, --then, --within and --user are for a function; write {name.partition(':')[0]}:NAME"
             )
         checks = _of_cases(name, cases or [], {**options, "database": database})
     elif cases or database:
         raise output.WrongUse("a function starts from the database that it connects to; leave out --case and --database")
     else:
-        checks = [_of_function(code, calls or [], answers or [], then, user, options)]
+        caller = names.caller(named, calls or [], user, within)
+        checks = [_of_function(caller, answers or [], names.afterwards(then, caller) if then else None, options)]
     reports: list[Report] = []
     with ending_at_once(_abandon):
         for one in checks:
@@ -124,24 +131,12 @@ def _of_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[
 
 
 def _of_function(
-    code: Any,
-    calls: Sequence[str],
-    answers: Sequence[str],
-    then: str | None,
-    user: str | None,
-    options: dict[str, Any],
+    caller: Caller, answers: Sequence[str], then: Callable[[], object] | None, options: dict[str, Any]
 ) -> Callable[[], Report]:
-    from bothends.explorer.check_targets import code_named
     from bothends.explorer.exploration import explore
-    from bothends.explorer.functions.samples import parsed
     from bothends.explorer.functions.servers import given_answers
 
-    afterwards = code_named(then) if then else None
-    if then and afterwards is None:
-        raise output.WrongUse(f"--then {then} is no function; write module:function")
-    return partial(
-        explore, code, [parsed(one, user) for one in calls], then=afterwards, stand_ins=given_answers(answers), **options
-    )
+    return partial(explore, caller, then=then, stand_ins=given_answers(answers), **options)
 
 
 class _Nowhere(io.TextIOBase):

@@ -13,6 +13,7 @@ from typing import Any, Literal, cast
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ExploredDatabase, own_url
 from bothends.explorer.findings.reports import Report
+from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.project import Project
 from bothends.explorer.loops.code import OwnCode
@@ -86,6 +87,7 @@ def explore(
     """
     if depth not in (1, 2) or budget < 3:
         raise ConfigError(f"explore(depth={depth}, budget={budget}): the depth is 1 or 2, the budget at least 3 runs")
+    then = plain_function(then)
     with ExitStack() as stack:
 
         def scratch_file() -> str:  # in memory, a reader would wait for a writer, unlike in a file

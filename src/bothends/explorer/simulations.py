@@ -120,7 +120,7 @@ class Simulation:
         own = self.own
         project = self.project
         functions = [*self.stand_ins, self.then, *(() if own is None else (own.function, own.written))]
-        found = modules_of(self.services, [*self.modules, *(() if own is None else [own.written.__module__])])
+        found = modules_of(self.services, [*self.modules, *(() if own is None else own.modules)])
         self._files = frozenset(file for module in found if (file := getattr(module, "__file__", None)))
         self._chance.seed(self.seed)
         token = uuid.uuid4().hex[:16]  # made before random numbers are controlled, so that no two explorations share a database

@@ -30,6 +30,7 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
     own = [b for b in recording.boundaries if b.consumer == code.name and b.message]
     errors = [one.text for one in recording.occurrences if one.kind == "raises"]
     refusals = [one.text for one in recording.occurrences if one.kind == "outcome" and one.consumer == code.name]
+    remedy = ""
     if ending.runaway is not None and errors:
         others_pass = code.is_loop and len({b.message for b in own}) > 1
         cause = Cause.BAD_MESSAGE if others_pass else Cause.FAILS
@@ -37,9 +38,9 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
     elif ending.runaway is not None and code.is_plain:
         cause = Cause.NO_END
         ended = ending.runaway
-    elif others := code.what_ran_instead():
+    elif obstacle := code.obstacle(has_failed=bool(refusals) and len(refusals) == len(code.messages)):
         cause = Cause.NOTHING_RAN
-        ended = f"the requests lead to {others}, not to {code.name}"
+        ended, remedy = obstacle
     elif ending.saved_state.rows.get(ERRORS):
         cause = Cause.FAILS
         ended = errors[-1]
@@ -56,7 +57,7 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
         return None
     story = tuple(dict.fromkeys(story_of(recording, {})))
     where = recording.raised_at or code.where
-    return Finding(cause, code.name, (), where, story, (ended,), advice=remedy_for(cause, code.name, code, {}))
+    return Finding(cause, code.name, (), where, story, (ended,), advice=remedy or remedy_for(cause, code.name, code, {}))
 
 
 def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:

@@ -9,25 +9,27 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from bothends.errors import ConfigError, Permanent
+from bothends.explorer.functions.applications import application_of, protocol_of
+from bothends.explorer.functions.asgi import AsgiCaller
+from bothends.explorer.functions.callables import body_of, class_of, command_of, functions_in, is_command, is_from, is_task
 from bothends.explorer.functions.plain_caller import Caller
 from bothends.explorer.functions.samples import Arguments, Request, sample_of
 from bothends.explorer.functions.subscribers import Subscriber
-from bothends.explorer.functions.web import DjangoView, Route, app_of, has_django
+from bothends.explorer.functions.wsgi import WsgiCaller
 
 __all__ = ["caller_of", "is_code"]
 
-
-def _is(value: object, *packages: str) -> bool:
-    """Returns whether the class of ``value`` is, or derives from, one of such a package."""
-    return any(kind.__module__.startswith(packages) for kind in value.__class__.__mro__)
+_RUN_AGAIN = "after a crash or an error the check runs the task again; see whether your backend does"
 
 
 def is_code(value: object) -> bool:
-    return callable(value) or _is(value, "django.tasks", "django_tasks")
+    return callable(value) or is_from(value, "django.tasks", "django_tasks")
 
 
 def caller_of(code: Any, calls: Sequence[object]) -> Caller:
-    """Raises ConfigError if the calls do not fit the code."""
+    """Returns a ``Caller`` as it is. Raises ConfigError if the calls do not fit the code."""
+    if isinstance(code, Caller):
+        return code
     if isinstance(calls, str):
         raise ConfigError(f"the calls are a list; write [{calls!r}]")
     samples: list[object] = [sample_of(one) for one in calls or [()]]
@@ -36,24 +38,45 @@ def caller_of(code: Any, calls: Sequence[object]) -> Caller:
             Arguments((*code.args, *one.positional), {**code.keywords, **one.named}) for one in cast("list[Arguments]", samples)
         ]
         return caller_of(code.func, calls)
-    requests = [isinstance(one, Request) for one in samples]
-    if any(requests) or _is(code, "starlette."):
-        if not all(requests):
-            raise ConfigError("each call of a view or a route is a request, such as 'POST /pay card=1'")
-        if (app := app_of(code)) is not None:
-            return Route(code, samples, app)
-        if has_django():
-            return DjangoView(code, samples)
-        raise ConfigError(
-            "a request needs an application: name the FastAPI app that has this route, or set DJANGO_SETTINGS_MODULE"
-        )
-    if _is(code, "celery.app.task"):
+    if any(isinstance(one, Request) for one in samples) or (protocol_of(code) and not inspect.isroutine(code)):
+        return _web_caller(code, samples)
+    if is_from(code, "celery.app.task"):
         return CeleryTask(code, samples)
-    if _is(code, "faststream."):
+    if is_from(code, "faststream."):
         return Subscriber(code, samples)
-    if _is(code, "django.tasks", "django_tasks"):
+    if is_from(code, "django.tasks", "django_tasks"):
         return DjangoTask(code, samples)
+    if is_command(code):
+        command = command_of(code, samples[0].positional if isinstance(samples[0], Arguments) else ())
+        return Caller(command, samples, command.__name__)
+    if is_task(code):
+        caller = Caller(body_of(code), samples, _declared_name(code))
+        caller.notes.append(f"the task's body is checked, without its queue: {_RUN_AGAIN}")
+        return caller
     return Caller(code, samples)
+
+
+def _declared_name(task: object) -> str:
+    """Returns the name under which a task stands in its module, since a queue may rename the function."""
+    names = getattr(inspect.unwrap(body_of(task)), "__globals__", {})
+    return next((name for name, value in names.items() if value is task), "")
+
+
+def _web_caller(code: Any, samples: list[object]) -> Caller:
+    if not all(isinstance(one, Request) for one in samples):
+        raise ConfigError("each call of a view or a route is a request, such as 'POST /pay card=1'")
+    if protocol_of(code):
+        app = code
+    elif (owner := class_of(code)) is not None:
+        app = application_of([code.__wrapped__, owner])
+    else:
+        app = application_of([code] if inspect.isroutine(code) or inspect.isclass(code) else [code, *functions_in(code)])
+    if app is None:
+        raise ConfigError(
+            "a request needs an application; name the WSGI or ASGI application that has this view, as main:app or "
+            "'main:create_app()' with the parentheses, or set DJANGO_SETTINGS_MODULE"
+        )
+    return (AsgiCaller if protocol_of(app) == "asgi" else WsgiCaller)(code, samples, app)
 
 
 class CeleryTask(Caller):
@@ -77,9 +100,12 @@ class CeleryTask(Caller):
     def written(self) -> Any:
         return inspect.unwrap(getattr(self.function, "__wrapped__", self.function.run))
 
-    def invoke(self, message: Arguments, acknowledge: Callable[[], None]) -> None:
-        positional, named = self.fresh(message)
-        result = self.function.apply(positional, named, task_id=self.id_of(message), throw=False)
+    @property
+    def is_async(self) -> bool:
+        return False
+
+    def send(self, sample: Arguments, acknowledge: Callable[[], None]) -> None:
+        result = self.function.apply(list(sample.positional), sample.named, task_id=sample.id, throw=False)
         if result.state == "REJECTED" and not result.result.requeue:
             raise Permanent(f"Reject({result.result.reason!r}) without requeue=True") from result.result
         if isinstance(result.result, Exception) and result.state in ("FAILURE", "REJECTED", "RETRY"):
@@ -89,14 +115,12 @@ class CeleryTask(Caller):
 class DjangoTask(Caller):
     def __init__(self, task: Any, samples: list[object]) -> None:
         super().__init__(task, samples)
-        self.notes.append("after a crash or an error the check runs the task again; see whether your backend does")
+        self.notes.append(_RUN_AGAIN)
 
     @property
     def written(self) -> Any:
         return inspect.unwrap(self.function.func)
 
-    def invoke(self, message: Arguments, acknowledge: Callable[[], None]) -> object:
-        positional, named = self.fresh(message)
-        if self.function.takes_context:
-            positional.insert(0, SimpleNamespace(attempt=1, task_result=SimpleNamespace(id=self.id_of(message))))
-        return self.function.func(*positional, **named)
+    def send(self, sample: Arguments, acknowledge: Callable[[], None]) -> object:
+        context = [SimpleNamespace(attempt=1, task_result=SimpleNamespace(id=sample.id))] if self.function.takes_context else []
+        return self.function.func(*context, *sample.positional, **sample.named)

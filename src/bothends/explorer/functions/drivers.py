@@ -11,7 +11,8 @@ __all__ = ["with_psycopg"]
 def with_psycopg(engine: Any) -> Any:
     """Keeps the engine's JSON functions, and those of its ``connect_args`` that libpq knows."""
     from psycopg.pq import Conninfo
-    from sqlalchemy import NullPool, create_engine
+    from sqlalchemy import create_engine
+    from sqlalchemy.pool import NullPool
 
     from bothends.explorer.databases.postgresql.snapshots import as_option
 

@@ -20,10 +20,10 @@ from types import FunctionType
 from typing import Any, NoReturn
 from unittest import mock
 
+from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.drivers import with_psycopg
 from bothends.explorer.functions.moved import Moved
 from bothends.explorer.functions.sources import Sources, has_class
-from bothends.explorer.functions.web import has_django
 from bothends.testing.patches import Put, replacing
 
 __all__ = ["Holders"]
@@ -172,7 +172,7 @@ class Holders:
         put(kind, "__init__", make)
 
     def _engine(self, engine: Any, put: Put) -> None:
-        from sqlalchemy import NullPool
+        from sqlalchemy.pool import NullPool
 
         pool = engine.pool
         dialect = engine.dialect

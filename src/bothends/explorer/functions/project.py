@@ -24,13 +24,13 @@ from bothends.config.urls import mask
 from bothends.explorer.databases import ExploredDatabase
 from bothends.explorer.databases.connections import Scene
 from bothends.explorer.databases.snapshots import Snapshot
+from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.holders import Holders
 from bothends.explorer.functions.plain_caller import Caller
 from bothends.explorer.functions.samples import Arguments
 from bothends.explorer.functions.sealed_connections import Sealed
 from bothends.explorer.functions.servers import Servers
 from bothends.explorer.functions.sources import Sources
-from bothends.explorer.functions.web import has_django
 from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.report_values import shown
 from bothends.service import Service
@@ -61,7 +61,7 @@ class Project:
 
     def _services(self) -> list[Service]:
         """Returns the services whose outbox or inbox the code may use, or else one that only lends the explorer its tables."""
-        own = _reached([self._caller.written.__module__])
+        own = _reached(self._caller.modules)
         found = [value for module in own for value in vars(module).values() if issubclass(type(value), Service)]
         if has_django() and sys.modules["django.apps"].apps.is_installed("bothends.django"):
             found.append(import_module("bothends.django.conf").project_service())
@@ -70,7 +70,7 @@ class Project:
         return list({service.name: service for service in found}.values()) or [Service("check")]
 
     def module_names(self) -> list[str]:
-        roots = [getattr(root, "__module__", "") for root in (self._caller.written, *self._caller.roots()) if callable(root)]
+        roots = list(self._caller.modules)
         if has_django():
             apps = tuple(f"{app.name}." for app in sys.modules["django.apps"].apps.get_app_configs())
             roots += [name for name in sys.modules if f"{name}.".startswith(apps) and ".migrations" not in name]

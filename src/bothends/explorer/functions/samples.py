@@ -6,10 +6,15 @@ import ast
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from mimetypes import guess_type
+from pathlib import Path
+from types import ModuleType
 from typing import Any
 from unittest import mock
+from urllib.parse import parse_qsl, quote
 
 from bothends.errors import ConfigError
+from bothends.explorer.functions.expressions import Expression
 
 __all__ = ["Arguments", "Request", "parsed", "sample_of"]
 
@@ -17,12 +22,18 @@ _NAME, _VALUE = r"[A-Za-z][\w-]*", r"(?:(?:Bearer|Basic|Token|JWT|Api-?Key) )?\S
 _REQUEST = re.compile(rf"\s*(GET|POST|PUT|PATCH|DELETE)\s+(/\S*)((?:\s+{_NAME}: ?{_VALUE})*)\s*(.*)", re.DOTALL)
 _HEADER = re.compile(rf"({_NAME}): ?({_VALUE})")
 _JSON_WORDS = {"true": True, "false": False, "null": None}
+_MULTIPART = "multipart/form-data"
+_BOUNDARY = "bothends-7c1f09e2b5d84a63"
+_UPLOAD_MAX = 10_000_000
+"""Bytes of a file in a request, which each attempt sends."""
 
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
     positional: tuple[Any, ...] = ()
     named: Mapping[str, Any] = field(default_factory=dict)
+    id: str = ""
+    """The id that a message keeps when it is delivered again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,9 +47,9 @@ class Request:
     """The name of Django's user who is logged in."""
 
 
-def sample_of(given: object) -> Arguments | Request:
+def sample_of(given: object) -> Arguments | Expression | Request:
     """Returns the call that an item of ``explore``'s list stands for."""
-    if isinstance(given, Arguments | Request):
+    if isinstance(given, Arguments | Expression | Request):
         return given
     if isinstance(given, type(mock.call)):
         return Arguments(tuple(given.args), dict(given.kwargs))
@@ -46,24 +57,51 @@ def sample_of(given: object) -> Arguments | Request:
         verb, path, headers, body = match.groups()
         kind = "application/json" if body.startswith(("{", "[")) else "application/x-www-form-urlencoded"
         named = {name.lower(): value for name, value in _HEADER.findall(headers)}
+        if named.get("content-type") == _MULTIPART:
+            return Request(verb, path, {**named, "content-type": f"{_MULTIPART}; boundary={_BOUNDARY}"}, _multipart(body))
         return Request(verb, path, {"content-type": kind, **named}, body.strip().encode())
     return Arguments(given if type(given) is tuple else (given,))
 
 
-def parsed(text: str, user: str | None = None) -> Arguments | Request:
-    """Reads the text of ``--call``. Raises ConfigError."""
+def _multipart(fields: str) -> bytes:
+    """Encodes form fields, of which ``name=@path`` is a file. Raises ConfigError."""
+    body = b""
+    for name, value in parse_qsl(fields.strip(), keep_blank_values=True):
+        head = f'--{_BOUNDARY}\r\nContent-Disposition: form-data; name="{quote(name, safe="[]")}"'
+        content = value.encode()
+        if value.startswith("@"):
+            path = Path(value[1:])
+            if not path.is_file() or path.stat().st_size > _UPLOAD_MAX:
+                raise ConfigError(f"{name}={value} is no file of at most {_UPLOAD_MAX:,} bytes; name a small sample file")
+            head += f'; filename="{quote(path.name)}"\r\nContent-Type: {guess_type(path)[0] or "application/octet-stream"}'
+            content = path.read_bytes()
+        body += f"{head}\r\n\r\n".encode() + content + b"\r\n"
+    return body + f"--{_BOUNDARY}--\r\n".encode()
+
+
+def parsed(text: str, user: str | None, module: ModuleType, option: str = "--call") -> Arguments | Expression | Request:
+    """Reads the text of ``--call``, which may use the names of ``module``. Raises ConfigError."""
     if isinstance(request := sample_of(text), Request):
         return replace(request, user=user)
     try:
         call = _JsonWords().visit(ast.parse(f"f({text.strip()}\n)", mode="eval")).body
-        if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or any(not one.arg for one in call.keywords):
+        if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name):
             raise ValueError("these are no arguments")
-        return Arguments(
-            tuple(map(ast.literal_eval, call.args)), {str(one.arg): ast.literal_eval(one.value) for one in call.keywords}
-        )
+        if any(not one.arg for one in call.keywords):
+            raise ValueError("each named argument needs its name")
+        try:
+            named = {str(one.arg): ast.literal_eval(one.value) for one in call.keywords}
+            return Arguments(tuple(map(ast.literal_eval, call.args)), named)
+        except ValueError:
+            return Expression(text, call, module)
+    except NameError as error:
+        raise ConfigError(
+            f"{option} {text!r}: {module.__name__} does not know {error}; put text in quotes of its own, as in "
+            f"\"7, reason='late'\", and write a class with its module, as in shop.models.Order"
+        ) from error
     except (SyntaxError, TypeError, ValueError, RecursionError, MemoryError) as error:
         raise ConfigError(
-            f"--call {text!r} is neither a request, such as 'POST /pay card=1', nor Python's literals, such as "
+            f"{option} {text!r} is neither a request, such as 'POST /pay card=1', nor arguments in Python, such as "
             f"\"7, reason='late'\"; put text in quotes of its own"
         ) from error
 

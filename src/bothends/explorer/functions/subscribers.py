@@ -53,12 +53,16 @@ class Subscriber(Caller):
     def written(self) -> Any:
         return inspect.unwrap(self._written)
 
-    async def invoke(self, message: Arguments, acknowledge: Callable[[], None]) -> None:
+    @property
+    def is_async(self) -> bool:
+        return True
+
+    async def send(self, sample: Arguments, acknowledge: Callable[[], None]) -> None:
         from faststream import exceptions
         from faststream.message import StreamMessage
         from faststream.response import ensure_response
 
-        body = message.positional[0] if message.positional else dict(message.named)
+        body = sample.positional[0] if sample.positional else dict(sample.named)
         plain = body.model_dump(mode="json") if hasattr(body, "model_dump") else json.loads(encode(body))
         settled: list[str] = []
 
@@ -76,7 +80,7 @@ class Subscriber(Caller):
             async def reject(self, requeue: bool = False, **__: Any) -> None:
                 await self.nack(requeue=requeue)
 
-        given = Message(None, json.dumps(plain).encode(), content_type="application/json", correlation_id=self.id_of(message))
+        given = Message(None, json.dumps(plain).encode(), content_type="application/json", correlation_id=sample.id)
         known = {"logger": logging.Logger("faststream"), **self._subscriber._outer_config.extra_context, "message": given}
         with ExitStack() as stack:
             for name, value in known.items():

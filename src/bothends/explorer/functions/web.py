@@ -1,159 +1,165 @@
-"""Sends sample requests through a Django project or an ASGI application, with their middleware."""
+"""What the callers of WSGI and of ASGI applications share: the view that a request reaches, and the meaning of its answer."""
 
 from __future__ import annotations
 
-import asyncio
-import gc
+import inspect
 import sys
-from collections.abc import Callable
-from importlib import import_module
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import parse_qs, unquote, urlsplit
 
+from bothends.explorer.functions.applications import parts_of
+from bothends.explorer.functions.callables import class_of, functions_in, is_users_function
+from bothends.explorer.functions.django_requests import admitting, django_application
+from bothends.explorer.functions.entries import Entry
 from bothends.explorer.functions.plain_caller import Caller
 from bothends.explorer.functions.samples import Request
-from bothends.explorer.loops.code import Rejected
-from bothends.testing.patches import Put, replacing
+from bothends.explorer.functions.sources import has_class
+from bothends.explorer.loops.code import Obstacle, Rejected
+from bothends.explorer.world.workers import defined_at
+from bothends.testing.guard import Where, is_users
 
-__all__ = ["DjangoView", "Route", "app_of", "has_django"]
+__all__ = ["Response", "WebCaller"]
 
 _SHOWN_MAX = 200
+_ANNOUNCERS = ("django.core.signals", "flask.signals")
+"""Modules of frameworks that answer an error with status 500, and send it as ``got_request_exception``."""
+_CREDENTIALS = "add a header with credentials to the request, such as Cookie:session=... or Authorization:Bearer ..."
 
 
-def has_django() -> bool:
-    return "django.apps" in sys.modules and bool(sys.modules["django.apps"].apps.ready)
+@dataclass(slots=True)
+class Response:
+    status: int = 500
+    location: str = ""
+    start: bytes = b""
+    """The beginning of the body."""
+    errors: list[BaseException] = field(default_factory=list)
+    """What the framework has caught."""
+
+    def begin(self, status: int, headers: Iterable[tuple[str, str]]) -> None:
+        self.status = status
+        self.location = next((value for name, value in headers if name.lower() == "location"), "")
+
+    def add(self, body: bytes) -> None:
+        self.start = (self.start + body[:_SHOWN_MAX])[:_SHOWN_MAX]
 
 
-def app_of(code: Any) -> Any:
-    """Returns ``code`` if it is an application of FastAPI or Starlette, else the one that has it as a route, or None."""
-    kind = getattr(sys.modules.get("starlette.applications"), "Starlette", None)
-    if kind is None or isinstance(code, kind):
-        return code if kind else None
-    return next((one for one in gc.get_objects() if issubclass(type(one), kind) and _has(one, code)), None)
+class WebCaller(Caller):
+    """``code`` is ``app`` itself, or one of its views."""
 
-
-def _has(router: Any, code: Any) -> bool:
-    inner = getattr(router, "original_router", router)  # FastAPI's record of include_router
-    return any(getattr(route, "endpoint", None) is code or _has(route, code) for route in getattr(inner, "routes", ()))
-
-
-def _rejected(status: int, body: bytes) -> Rejected:
-    text = body[:_SHOWN_MAX].decode(errors="replace").strip()
-    return Rejected(status, "" if text.startswith("<") else text.partition("\n")[0])
-
-
-class DjangoView(Caller):
-    def __init__(self, view: Any, samples: list[object]) -> None:
-        from django.urls import get_resolver
-
-        super().__init__(view, samples)
-        get_resolver().url_patterns  # noqa: B018  (imports the views, whose memory must be known from the start)
-
-    def invoke(self, message: Request, acknowledge: Callable[[], None]) -> None:
-        from django.conf import settings
-        from django.db import connections
-        from django.test import Client
-
-        with replacing() as put:
-            put(import_module("django.http.request"), "validate_host", lambda host, allowed: True)
-            if message.user is not None:
-                _log_in(message.user, put)
-            headers = {name: value for name, value in message.headers.items() if name != "content-type"}
-            try:
-                response = Client().generic(
-                    message.verb, message.path, message.body, message.headers["content-type"], secure=True, headers=headers
-                )
-                body = b"".join(response) if response.streaming else response.content  # a generator's code runs only now
-            finally:
-                connections.close_all()
-        if response.status_code >= 400:
-            raise _rejected(response.status_code, body)
-        if (match := response.wsgi_request.resolver_match) is not None:
-            self.reached[match.func] = None
-        if response.get("Location", "").startswith(f"{settings.LOGIN_URL}?"):
-            raise Rejected(response.status_code, "to the login page; name a user with --user")
-
-
-def _log_in(name: str, put: Put) -> None:
-    from asgiref.sync import sync_to_async
-    from django.contrib import auth
-
-    def get_user(request: Any) -> Any:
-        users: Any = auth.get_user_model()._default_manager
-        return users.get_by_natural_key(name)
-
-    put(auth, "get_user", get_user)
-    put(auth, "aget_user", sync_to_async(get_user))
-
-
-class Route(Caller):
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
-        super().__init__(code, samples)
-        self._app = app
-        self._state: dict[str, Any] | None = None
-        """What the lifespan has given to this process."""
-        self._lifespans: list[Any] = []
-        """Kept, since collecting one would run its end in the middle of a later run."""
-        self.late_remedy = (
-            "do the work and commit before `return`: a background task, and a dependency's code after `yield`, run later. Or "
-            "write a row for it in the transaction, which a periodic task handles; name that task with --then"
-        )
+        super().__init__(code, samples, "app" if code is app and not inspect.isfunction(app) else "")
+        self.app = app
+        self.reached: dict[Any, None] = {}
+        """The views to which the requests have led, if the framework tells."""
+        self._redirect = ""
+        parts = [] if app is django_application else list(parts_of(app).values())
+        self.is_django = not parts or any(has_class(one, "django.core.handlers.base", "BaseHandler") for one in parts)
+        self._roots = [root for one in parts for root in _roots_in(one)]
+        if self.is_django:
+            from django.urls import get_resolver
+
+            get_resolver().url_patterns  # noqa: B018  (imports the views, whose memory must be known from the start)
+            self._roots.append(sys.modules.get(str(get_resolver().urlconf_name)))
+        elif any(isinstance(one, Request) and one.user for one in samples):
+            self.notes.append(f"--user is for Django; {_CREDENTIALS}")
+
+    @cached_property
+    def written(self) -> Any:
+        if self.function is self.app:
+            return self.app
+        found = super().written
+        held = [] if inspect.isroutine(found) or inspect.isclass(found) else functions_in(found)  # Litestar's handlers
+        return inspect.unwrap(held[0]) if held else found
 
     @property
-    def name(self) -> str:
-        return "app" if self.function is self._app else super().name
+    def where(self) -> Where | None:
+        views = map(_written_view, self.reached if self.function is self.app else ())
+        return next(filter(None, map(defined_at, filter(is_users_function, views))), None) or super().where
+
+    @property
+    def modules(self) -> list[str]:
+        own = [one.__name__ if inspect.ismodule(one) else getattr(one, "__module__", "") for one in self._roots]
+        return [*super().modules, *(name for name in dict.fromkeys(own) if _is_users_module(name))]
+
+    @cached_property
+    def entry(self) -> Entry:
+        return Entry(None if self.function is self.app else self.written)
 
     def roots(self) -> list[object]:
-        routes = [getattr(route, "endpoint", None) for route in self._app.routes]
-        return [getattr(self._app, "dependency_overrides", None), vars(self._app.state)["_state"], *routes]
+        return self._roots
 
-    def forget(self) -> None:
-        self._state = None
+    def obstacle(self, *, has_failed: bool) -> Obstacle | None:
+        if has_failed or self.function is self.app:
+            return None
+        views = [*map(_written_view, self.reached)]
+        names = [getattr(one, "__qualname__", "<") for one in views]
+        is_other = not any(one in (*views, *self.reached) for one in (self.written, self.function, class_of(self.function)))
+        if views and is_other and not any("<" in name or name == self.name for name in names):
+            if self.entry.is_awaited or inspect.isclass(self.written):
+                return Obstacle(f"the requests lead to {', '.join(names)}, not to {self.name}", "correct the name or the path")
+        elif self.entry.is_awaited and not (views and inspect.isclass(self.written)):
+            return Obstacle(f"the requests never reach {self.name}{self._redirect}", f"correct the path, or {self._login}")
+        return None
 
-    async def invoke(self, message: Request, acknowledge: Callable[[], None]) -> None:
-        path, _, query = message.path.partition("?")
-        headers = {"host": "localhost", "content-length": str(len(message.body)), **message.headers}
-        scope = {
-            "type": "http",
-            "asgi": {"version": "3.0", "spec_version": "2.4"},
-            "http_version": "1.1",
-            "method": message.verb,
-            "scheme": "https",
-            "path": unquote(path),
-            "raw_path": path.encode(),
-            "query_string": query.encode(),
-            "root_path": "",
-            "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
-            "client": ("127.0.0.1", 1),
-            "server": ("localhost", 443),
-            "state": dict(await self._started()),
-        }
-        inbox: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
-        inbox.put_nowait({"type": "http.request", "body": message.body})
-        status = 500
-        body = b""
+    @property
+    def _login(self) -> str:
+        return "name a user with --user" if self.is_django else _CREDENTIALS
 
-        async def send(part: dict[str, Any]) -> None:
-            nonlocal status, body
-            status, body = part.get("status", status), body + part.get("body", b"")[:_SHOWN_MAX]
-            if part["type"] == "http.response.body" and not part.get("more_body") and status < 400:
-                acknowledge()
+    def headers_of(self, request: Request) -> dict[str, str]:
+        host = "testserver" if self.is_django else "localhost"
+        return {"host": host, "content-length": str(len(request.body)), **request.headers}
 
-        await self._app(scope, inbox.get, send)
-        if status >= 400:
-            raise _rejected(status, body)
-        if "endpoint" in scope and self.function is not self._app:
-            self.reached[scope["endpoint"]] = None
+    @contextmanager
+    def answering(self, request: Request) -> Iterator[Response]:
+        """Gives a response to fill in. Raises the application's error, or Rejected, unless the request has succeeded."""
+        response = Response()
 
-    async def _started(self) -> dict[str, Any]:
-        """Enters the lifespan once per process. Tasks that it starts, such as pollers, do not run."""
-        if self._state is None:
-            before = asyncio.all_tasks()
-            self._lifespans.append(self._app.router.lifespan_context(self._app))
-            with self.unrecorded():
-                self._state = dict(await self._lifespans[-1].__aenter__() or {})
-                started = asyncio.all_tasks() - before
-                for task in started:
-                    task.cancel()
-                await asyncio.gather(*started, return_exceptions=True)
-        return self._state
+        def note_error(*_: object, **__: object) -> None:
+            response.errors.extend(filter(None, [sys.exception()]))
+
+        with ExitStack() as stack:
+            for signals in filter(None, map(sys.modules.get, _ANNOUNCERS)):
+                if getattr(signals, "signals_available", True):  # an old Flask without blinker has none
+                    signals.got_request_exception.connect(note_error)
+                    stack.callback(signals.got_request_exception.disconnect, note_error)
+            if self.is_django:
+                stack.enter_context(admitting(request.user, self.reached.setdefault))
+            yield response
+        if response.status >= 500 and response.errors:
+            raise response.errors[-1]
+        if response.status >= 400:
+            text = response.start.decode(errors="replace").strip()
+            raise Rejected(response.status, "" if text.startswith("<") else text.partition("\n")[0])
+        if self._leads_to_login(request, response):
+            raise Rejected(response.status, f"to the login page; {self._login}")
+        self._redirect = f", and are redirected to {response.location}" if response.location else ""
+
+    def is_success(self, request: Request, response: Response) -> bool:
+        return response.status < 400 and not self._leads_to_login(request, response)
+
+    def _leads_to_login(self, request: Request, response: Response) -> bool:
+        """A login page is told where to return to."""
+        if self.is_django and response.location.startswith(f"{sys.modules['django.conf'].settings.LOGIN_URL}?"):
+            return True
+        returns = parse_qs(response.location.partition("?")[2]).get("next", ())
+        return unquote(request.path.partition("?")[0]) in (unquote(urlsplit(one).path) for one in returns)
+
+
+def _written_view(view: Any) -> Any:
+    return inspect.unwrap(getattr(view, "view_class", None) or getattr(view, "cls", view))
+
+
+def _is_users_module(name: object) -> bool:
+    return isinstance(name, str) and is_users(getattr(sys.modules.get(name), "__file__", None) or "<")
+
+
+def _roots_in(part: Any) -> list[object]:
+    """Returns what a part of an application holds of the user's memory. What the framework builds for itself is none."""
+    if has_class(part, "starlette.applications", "Starlette"):
+        return [getattr(part, "dependency_overrides", None), vars(part.state)["_state"]]
+    is_own = is_users_function(part) or (callable(part) and _is_users_module(type(part).__module__))
+    return [part] if is_own or (issubclass(type(part), type) and _is_users_module(part.__module__)) else []

@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from bothends.errors import ConfigError, PayloadConflict, Permanent
 from bothends.events import find_event_type
@@ -24,7 +24,7 @@ from bothends.explorer.world.recorder import Runaway
 from bothends.explorer.world.workers import DELIVERING_S, defined_at
 from bothends.testing.guard import Where
 
-__all__ = ["PRODUCED", "Calls", "OwnCode", "OwnRun", "Rejected"]
+__all__ = ["PRODUCED", "Calls", "Obstacle", "OwnCode", "OwnRun", "Rejected"]
 
 DELIVERIES_MAX = 15
 """Deliveries of one message after which the code counts as stuck."""
@@ -37,6 +37,13 @@ class Rejected(Exception):
     def __init__(self, status: int, text: str) -> None:
         super().__init__(f"status {status} {text}".strip())
         self.status = status
+
+
+class Obstacle(NamedTuple):
+    """What has kept the calls from the code that they were meant for."""
+
+    text: str
+    remedy: str
 
 
 @dataclass
@@ -61,9 +68,10 @@ class OwnCode:
     def label(self, number: int) -> str:
         return f"message #{number}"
 
-    def what_ran_instead(self) -> str:
-        """Returns the names of other code to which the messages have led, if they have not led to this."""
-        return ""
+    def obstacle(self, *, has_failed: bool) -> Obstacle | None:
+        """Returns why the messages have not led to this code, if they have not. ``has_failed`` says that an error or a
+        refusal explains that already."""
+        return None
 
     def forget(self) -> None:
         """Drops what the framework keeps for one process."""
@@ -85,6 +93,11 @@ class OwnCode:
     @property
     def name(self) -> str:
         return str(getattr(self.written, "__name__", type(self.written).__name__))
+
+    @property
+    def modules(self) -> list[str]:
+        """The modules that count as the user's, even if they belong to a library."""
+        return [self.written.__module__]
 
     @property
     def where(self) -> Where | None:

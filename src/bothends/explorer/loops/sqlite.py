@@ -61,7 +61,8 @@ class OwnSqlite:
 
                 put(aiosqlite, "connect", self._keeping(aiosqlite.connect))
             if "sqlalchemy" in sys.modules:
-                from sqlalchemy import Pool, event
+                from sqlalchemy import event
+                from sqlalchemy.pool import Pool
 
                 event.listen(Pool, "connect", self._on_pool)
                 stack.callback(event.remove, Pool, "connect", self._on_pool)

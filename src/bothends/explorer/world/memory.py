@@ -9,6 +9,7 @@ are left alone.
 from __future__ import annotations
 
 import asyncio
+import dis
 import functools
 import queue
 import random
@@ -68,13 +69,15 @@ def _handlers_of(consumer: Consumer) -> list[Handler]:
 class _Note:
     """One object, and its content when it was recorded."""
 
-    __slots__ = ("held", "name", "owner", "put")
+    __slots__ = ("held", "name", "owner", "put", "unblamed")
 
     def __init__(self, name: str, owner: Any, held: Any, put: Callable[[Any, Any], None]) -> None:
         self.name = name
         self.owner = owner
         self.held = held
         self.put = put
+        self.unblamed: frozenset[str] = frozenset()
+        """Names that are restored, but whose change is not the user's doing."""
 
 
 class Memory:
@@ -264,11 +267,23 @@ class Memory:
         attributes = getattr(value, "__dict__", None)
         if isinstance(attributes, dict):
             self._hold(name, attributes, attributes, _put_items)
-            yield from ((f"{name}.{key}", part) for key, part in attributes.items())
+            unblamed = self._notes[-1].unblamed = _framework_attributes(type(value)) if callable(value) else frozenset()
+            yield from ((f"{name}.{key}", part) for key, part in attributes.items() if key not in unblamed)
         slots = {slot: getattr(value, slot) for kind in type(value).__mro__ for slot in _slots(kind) if hasattr(value, slot)}
         if slots:
             self._hold(name, value, slots, _put_attributes)
             yield from ((f"{name}.{key}", part) for key, part in slots.items())
+
+
+def _framework_attributes(kind: type[Any]) -> frozenset[str]:
+    """Returns what the library keeps in a callable object that it runs itself, such as one of a subclass of ``Flask``."""
+    theirs = [base for base in kind.__mro__ if not is_users(getattr(sys.modules.get(base.__module__), "__file__", "") or "<")]
+    if not any("__call__" in vars(base) for base in theirs):
+        return frozenset()
+    members = {name for base in theirs for name in vars(base)}
+    functions = [part for base in theirs for part in vars(base).values() if isinstance(part, FunctionType)]
+    assigned = {step.argval for one in functions for step in dis.get_instructions(one) if step.opname == "STORE_ATTR"}
+    return frozenset({*members, *assigned})
 
 
 def _slots(kind: type[Any]) -> Iterable[str]:
@@ -295,6 +310,8 @@ def _differs(note: _Note) -> bool:
     if note.put is _put_attributes:
         return any(not _same(_attribute(owner, name), value) for name, value in held.items())
     now = _now(owner)
+    if note.unblamed:
+        now, held = ({name: part for name, part in one.items() if name not in note.unblamed} for one in (now, held))
     if isinstance(owner, MutableSet):
         held = dict(enumerate(sorted(held.values(), key=id)))
     if isinstance(owner, ModuleType):

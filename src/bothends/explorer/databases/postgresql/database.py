@@ -154,7 +154,8 @@ class PostgresqlDatabase(Anchored):
             self._driver = psycopg.connect(self._scratch.url)
             self._seam.adopt(self._driver)
             if self._with_sessions:
-                from sqlalchemy import StaticPool, create_engine
+                from sqlalchemy import create_engine
+                from sqlalchemy.pool import StaticPool
 
                 self._engine = create_engine("postgresql+psycopg://", creator=lambda: self._driver, poolclass=StaticPool)
         return self._driver

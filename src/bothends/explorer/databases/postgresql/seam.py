@@ -327,7 +327,8 @@ class Seam:
             watching = "sqlalchemy" in sys.modules
             try:
                 if watching:
-                    from sqlalchemy import Pool, event
+                    from sqlalchemy import event
+                    from sqlalchemy.pool import Pool
 
                     event.listen(Pool, "connect", self._on_pool)
                 yield

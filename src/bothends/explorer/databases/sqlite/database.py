@@ -106,8 +106,9 @@ class SqliteDatabase(Anchored):
 
     @contextmanager
     def _orm_session(self) -> Iterator[Any]:
-        from sqlalchemy import StaticPool, create_engine
+        from sqlalchemy import create_engine
         from sqlalchemy.orm import Session
+        from sqlalchemy.pool import StaticPool
 
         from bothends.integrations.sqlalchemy import explicit_begin
 

@@ -1,0 +1,87 @@
+"""Recognises WSGI and ASGI applications by their parameters, and finds the one that has a view."""
+
+from __future__ import annotations
+
+import gc
+import inspect
+import logging
+import sys
+from collections import deque
+from collections.abc import Iterable, Sequence
+from types import FrameType, FunctionType, MethodType, ModuleType
+from typing import Any, Literal
+
+from bothends.explorer.functions.callables import is_users_function
+from bothends.explorer.functions.django_requests import django_application, has_django
+from bothends.testing.guard import is_users
+
+__all__ = ["application_of", "parts_of", "protocol_of"]
+
+_PARTS_MAX = 200_000
+"""Largest number of objects that are looked at behind one application."""
+_CANDIDATES_MAX = 20
+_ENDS = (ModuleType, type, FrameType, logging.Logger)
+"""Objects that lead to the whole process."""
+
+
+def protocol_of(value: object) -> Literal["wsgi", "asgi"] | None:
+    """Returns how ``value`` takes requests, or None if it is no application."""
+    kind = type(value)
+    function = value if kind in (FunctionType, MethodType) else inspect.getattr_static(kind, "__call__", None)
+    if inspect.ismemberdescriptor(function):  # each instance chooses its own
+        function = getattr(value, "__call__", None)  # noqa: B004
+    if not inspect.isfunction(function) and not inspect.ismethod(function):
+        return None
+    code = getattr(inspect.unwrap(function), "__code__", function.__code__)
+    names = [name.strip("_") for name in code.co_varnames[: code.co_argcount] if name != "self"]
+    if len(names) == 3 and (names[0] == "scope" or names[2] == "send"):
+        return "asgi"
+    return "wsgi" if len(names) == 2 and (names[0] == "environ" or names[1] in ("start_response", "start")) else None
+
+
+def parts_of(application: object) -> dict[int, Any]:
+    """Returns the objects that an application holds, such as inner applications and views, by id and the nearest first."""
+    found = {id(application): application}
+    waiting = deque([application])
+    while waiting and len(found) < _PARTS_MAX:
+        for part in _held_by(waiting.popleft()):
+            if id(part) not in found and gc.is_tracked(part):
+                found[id(part)] = part
+                waiting.append(part)
+    return found
+
+
+def _held_by(value: Any) -> Iterable[object]:
+    if type(value) is not FunctionType:
+        return () if issubclass(type(value), _ENDS) else gc.get_referents(value)
+    names = value.__code__.co_names if is_users_function(value) and protocol_of(value) else ()
+    return [value.__closure__, value.__defaults__, vars(value), *map(value.__globals__.get, names)]
+
+
+def application_of(views: Sequence[object]) -> Any:
+    """Returns an application that has one of ``views``, with its middleware, or None."""
+    starlette = getattr(sys.modules.get("starlette.applications"), "Starlette", None)
+    if starlette is not None:  # a mounted application takes paths without its prefix
+        applications = (one for one in gc.get_objects() if issubclass(type(one), starlette))
+        if (found := next((one for one in applications if any(_has_route(one, view) for view in views)), None)) is not None:
+            return found
+    modules = [vars(one) for one in list(sys.modules.values()) if type(one) is ModuleType]
+    variables = [value for names in modules if is_users(names.get("__file__") or "<") for value in names.values()]
+    if (found := _outermost(filter(protocol_of, variables), views)) is not None:
+        return found
+    if has_django():
+        return django_application
+    objects = [one for one in gc.get_objects() if callable(one) and type(one) not in (FunctionType, MethodType)]
+    kinds = {kind for kind, one in {type(one): one for one in objects}.items() if protocol_of(one)}
+    return _outermost((one for one in reversed(objects) if type(one) in kinds), views)
+
+
+def _has_route(router: Any, view: object) -> bool:
+    inner = getattr(router, "original_router", router)  # FastAPI's record of include_router
+    return any(getattr(route, "endpoint", None) is view or _has_route(route, view) for route in getattr(inner, "routes", ()))
+
+
+def _outermost(applications: Iterable[object], views: Sequence[object]) -> object:
+    candidates = list({id(one): one for one in applications}.values())[:_CANDIDATES_MAX]
+    sizes = [(len(parts), one) for one in candidates if not (parts := parts_of(one)).keys().isdisjoint(map(id, views))]
+    return max(sizes, key=lambda pair: pair[0], default=(0, None))[1]

@@ -1,0 +1,138 @@
+"""Sends sample requests to an ASGI application, as its server would, after the start of its lifespan."""
+
+from __future__ import annotations
+
+import asyncio
+import types
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator
+from typing import Any
+from urllib.parse import unquote
+
+from bothends.explorer.functions.samples import Request
+from bothends.explorer.functions.web import WebCaller
+
+__all__ = ["AsgiCaller"]
+
+_VERSION = {"version": "3.0", "spec_version": "2.4"}
+_PARKED = object()
+
+
+class AsgiCaller(WebCaller):
+    def __init__(self, code: Any, samples: list[object], app: Any) -> None:
+        super().__init__(code, samples, app)
+        self._state: dict[str, Any] | None = None
+        """What the lifespan has given to this process."""
+        self._lifespans: list[AsyncIterator[dict[str, Any]]] = []
+        """Kept, since collecting one would run its end in the middle of a later run."""
+        self.late_remedy = (
+            "do the work and commit before `return`: a background task, and a dependency's code after `yield`, run later. Or "
+            "write a row for it in the transaction, which a periodic task handles; name that task with --then"
+        )
+
+    @property
+    def is_async(self) -> bool:
+        return True
+
+    def forget(self) -> None:
+        self._state = None
+
+    async def send(self, sample: Request, acknowledge: Callable[[], None]) -> None:
+        path, _, query = sample.path.partition("?")
+        scope: dict[str, Any] = {
+            "type": "http",
+            "asgi": dict(_VERSION),
+            "http_version": "1.1",
+            "method": sample.verb,
+            "scheme": "https",
+            "path": unquote(path),
+            "raw_path": path.encode(),
+            "query_string": query.encode(),
+            "root_path": "",
+            "headers": [(name.encode(), value.encode()) for name, value in self.headers_of(sample).items()],
+            "client": ("127.0.0.1", 1),
+            "server": ("localhost", 443),
+            "state": dict(await self._started()),
+        }
+        inbox: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+        inbox.put_nowait({"type": "http.request", "body": sample.body})
+        with self.answering(sample) as response:
+
+            async def send(part: dict[str, Any]) -> None:
+                if part["type"] == "http.response.start":
+                    headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in part.get("headers", ())]
+                    response.begin(part["status"], headers)
+                elif part["type"] == "http.response.body":
+                    response.add(part.get("body", b""))
+                    if not part.get("more_body") and self.is_success(sample, response):
+                        acknowledge()
+
+            try:
+                await self.app(scope, inbox.get, send)
+            finally:
+                if "endpoint" in scope:
+                    self.reached[scope["endpoint"]] = None
+
+    async def _started(self) -> dict[str, Any]:
+        """Starts the lifespan once per process. Tasks that it starts, such as pollers, do not run."""
+        if self._state is None:
+            before = asyncio.all_tasks()
+            self._lifespans.append(_lifespan(self.app))
+            with self.unrecorded():
+                self._state = await anext(self._lifespans[-1])
+                started = asyncio.all_tasks() - before
+                for task in started:
+                    task.cancel()
+                await asyncio.gather(*started, return_exceptions=True)
+        return self._state
+
+
+async def _lifespan(app: Callable[..., Coroutine[Any, Any, None]]) -> AsyncIterator[dict[str, Any]]:
+    """Yields the state after the start. The application then waits for its end outside of any task, since a task would
+    outlive its call. The event loop closes this generator at last."""
+    state: dict[str, Any] = {}
+    said: list[dict[str, Any]] = []
+    has_asked = False
+
+    async def receive() -> dict[str, Any]:
+        nonlocal has_asked
+        if has_asked:
+            await _park()
+        has_asked = True
+        return {"type": "lifespan.startup"}
+
+    async def send(part: dict[str, Any]) -> None:
+        said.append(part)
+
+    steps = app({"type": "lifespan", "asgi": dict(_VERSION), "state": state}, receive, send)
+    try:
+        try:
+            await _until_parked(steps)
+        except Exception:
+            if has_asked:  # else it has no lifespan, and says so by an error
+                raise
+        if failed := [part for part in said if part["type"] == "lifespan.startup.failed"]:
+            raise RuntimeError(f"the application does not start: {failed[0].get('message', '')}")
+        yield state
+    finally:
+        steps.close()
+
+
+@types.coroutine
+def _park() -> Generator[object, None, None]:
+    yield _PARKED
+
+
+@types.coroutine
+def _until_parked(steps: Coroutine[Any, Any, None]) -> Generator[object, None, None]:
+    """Awaits ``steps`` until it ends, or awaits ``_park``."""
+    try:
+        awaited = steps.send(None)
+        while awaited is not _PARKED:
+            try:
+                yield awaited
+            except BaseException as error:
+                awaited = steps.throw(error)
+            else:
+                awaited = steps.send(None)
+    except StopIteration:
+        return

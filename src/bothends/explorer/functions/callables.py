@@ -1,0 +1,165 @@
+"""Turns what can be named into a plain function: a method, a command, or a task of a queue."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import io
+from collections.abc import Callable, Sequence
+from contextlib import redirect_stderr
+from types import FunctionType
+from typing import Any
+
+from bothends.errors import ConfigError
+from bothends.testing.guard import is_users
+
+__all__ = [
+    "body_of",
+    "class_of",
+    "command_of",
+    "functions_in",
+    "is_command",
+    "is_from",
+    "is_task",
+    "is_users_function",
+    "method_of",
+    "plain_function",
+]
+
+_QUEUEING = ("call_local", "defer", "delay", "enqueue", "kiq", "send")
+"""Attributes by which a task differs from other decorated functions."""
+_CLASS = "__bothends_class__"
+
+
+def is_from(value: object, *packages: str) -> bool:
+    """Returns whether the class of ``value`` is, or derives from, one of such a package."""
+    return any(kind.__module__.startswith(packages) for kind in value.__class__.__mro__)
+
+
+def is_users_function(value: object) -> bool:
+    return type(value) is FunctionType and is_users(value.__code__.co_filename)
+
+
+def plain_function(code: Any) -> Any:
+    """Returns a function that does the work of ``code`` here and now."""
+    if is_command(code):
+        return command_of(code, ())
+    return body_of(code) if is_task(code) else code
+
+
+# Methods
+
+
+def method_of(owner: type[Any], name: str) -> Any:
+    """Returns ``owner.name``. An instance method gets a new instance in each call, unless its first argument is one."""
+    found = getattr(owner, name)
+    if name == "handle" and is_command(owner):
+        return owner
+    if not inspect.isfunction(found) or isinstance(inspect.getattr_static(owner, name, None), staticmethod):
+        return found
+
+    @functools.wraps(found)
+    def call(*positional: Any, **named: Any) -> Any:
+        if positional and isinstance(positional[0], owner):
+            return getattr(positional[0], name)(*positional[1:], **named)
+        if hasattr(owner, "_default_manager") or hasattr(owner, "_sa_class_manager"):
+            raise TypeError(f"{owner.__name__}.{name} needs a row of {owner.__name__} as its first argument")
+        try:
+            inspect.signature(owner).bind()
+        except TypeError:
+            raise TypeError(f"{owner.__name__}() needs arguments; give {owner.__name__}(...) as the first argument") from None
+        return getattr(owner(), name)(*positional, **named)
+
+    setattr(call, _CLASS, owner)
+    return call
+
+
+def class_of(code: object) -> type[Any] | None:
+    """Returns the class of a result of ``method_of``."""
+    return vars(code).get(_CLASS) if inspect.isfunction(code) else None
+
+
+# Commands
+
+
+def is_command(code: object) -> bool:
+    """Returns whether ``code`` takes a command line: a management command of Django, or a command of click."""
+    if isinstance(code, type):
+        return any(kind.__module__ == "django.core.management.base" for kind in code.__mro__)
+    return hasattr(type(code), "make_context") and hasattr(type(code), "invoke")
+
+
+def command_of(command: Any, words: Sequence[object]) -> Callable[..., None]:
+    """Returns a function that runs ``command`` with the words of a command line. It wraps the code to which ``words`` lead."""
+
+    def run(*given: Any, **options: Any) -> None:
+        try:
+            with redirect_stderr(io.StringIO()):
+                _run_command(command, given, options)
+        except BaseException as error:
+            status = error.code if isinstance(error, SystemExit) else getattr(error, "exit_code", 1)
+            if status:
+                raise
+
+    if isinstance(command, type):
+        functools.update_wrapper(run, vars(next(kind for kind in command.__mro__ if "handle" in vars(kind)))["handle"])
+        run.__name__ = command.__module__.rpartition(".")[2]
+        run.__module__ = command.__module__
+        return run
+    chosen = command
+    for word in words:
+        chosen = getattr(chosen, "commands", {}).get(word, chosen)
+    functools.update_wrapper(run, chosen.callback or chosen, updated=())
+    run.__name__ = chosen.name or "command"
+    return run
+
+
+def _run_command(command: Any, words: Sequence[object], options: dict[str, Any]) -> None:
+    if isinstance(command, type):
+        from django.core.management import call_command
+
+        call_command(command(), *words, **options)
+    else:
+        with command.make_context(command.name, [*map(str, words)], **options) as context:
+            command.invoke(context)
+
+
+# Tasks
+
+
+def is_task(code: object) -> bool:
+    """Returns whether a library has made ``code`` a task that can be queued. Celery's tasks have a caller of their own."""
+    if inspect.isfunction(code):
+        return not vars(code).keys().isdisjoint(_QUEUEING)
+    if isinstance(code, type) or is_from(code, "celery.") or is_users_function(inspect.getattr_static(code, "__call__", None)):
+        return False
+    return any(hasattr(type(code), name) for name in _QUEUEING) and bool(functions_in(code))
+
+
+def body_of(task: Any) -> Any:
+    """Returns the function that a worker runs for ``task``. Raises ConfigError if the task holds several that could be it."""
+    if inspect.isfunction(task):
+        return getattr(task, "call_local", task)
+    held = functions_in(task)
+    declared = [one for one in held if inspect.unwrap(one).__globals__.get(one.__name__) is task] or held
+    if len({inspect.unwrap(one) for one in declared}) > 1:
+        names = ", ".join(one.__name__ for one in declared)
+        raise ConfigError(f"this task holds several functions ({names}); name a function that calls its body")
+    written = inspect.unwrap(declared[0])
+    needs_a_worker = inspect.iscoroutinefunction(written) and not inspect.iscoroutinefunction(declared[0])
+    return written if needs_a_worker else declared[0]
+
+
+def functions_in(wrapper: object) -> list[FunctionType]:
+    """Returns the functions among the attributes of a library's object that are not that library's own."""
+    kind = type(wrapper)
+    library = kind.__module__.partition(".")[0]
+    slots = [name for base in kind.__mro__ for name, part in vars(base).items() if inspect.ismemberdescriptor(part)]
+    values = [*getattr(wrapper, "__dict__", {}).values(), *(getattr(wrapper, name, None) for name in slots)]
+    return [
+        one
+        for one in values
+        if inspect.isfunction(one)
+        and inspect.isfunction(written := inspect.unwrap(one))
+        and (is_users_function(written) or str(written.__module__).partition(".")[0] != library)
+    ]

@@ -1,0 +1,126 @@
+"""Imports a module of a project as it lies in the working directory: by name or by path, below ``src/``, and after Django."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import re
+import runpy
+import sys
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from os.path import relpath
+from pathlib import Path
+from types import ModuleType
+from typing import NoReturn
+from unittest import mock
+
+from bothends.app import imported
+from bothends.errors import BothendsError, ConfigError
+from bothends.explorer.functions.django_requests import has_django
+from bothends.testing.guard import is_users
+
+__all__ = ["explaining", "module_named"]
+
+_SETTINGS = "DJANGO_SETTINGS_MODULE"
+_SETTINGS_IN_TEXT = re.compile(rf"""{_SETTINGS}["']\s*(?:,|\]\s*=)\s*["']([\w.]+)""")
+
+
+def module_named(name: str, what: str) -> ModuleType:
+    """Imports the module with this name or path, which ``what`` names. Raises ConfigError."""
+    _add_to_path(Path.cwd())
+    root, module = _of_path(Path(name).resolve(), what) if name.endswith(".py") else (_root_of(name), name)
+    _add_to_path(root)
+    with explaining("setting up Django"):
+        _set_up_django(root)
+    with explaining(f"importing {module}"):
+        return imported(module, what)
+
+
+@contextmanager
+def explaining(act: str) -> Iterator[None]:
+    """Turns an error of the user's code into a ConfigError with its line, so that it does not pass for a finding."""
+    try:
+        yield
+    except (BothendsError, ImportError):
+        raise
+    except Exception as error:
+        own = [frame for frame in traceback.extract_tb(error.__traceback__) if is_users(frame.filename)]
+        line = f" at {relpath(own[-1].filename)}:{own[-1].lineno}" if own else ""
+        text = " ".join(str(error).replace(";", ",").split())
+        raise ConfigError(
+            f"{act} raises {type(error).__name__}{line}: {text}; run the check with the environment variables and in the "
+            f"folder with which the application starts"
+        ) from error
+
+
+def _add_to_path(folder: Path) -> None:
+    if str(folder) not in sys.path:
+        sys.path.insert(0, str(folder))
+
+
+def _roots() -> list[Path]:
+    """Returns the folders from which a project's modules are usually imported."""
+    here = Path.cwd()
+    return [here, here / "src", *(one.parent for one in sorted(here.glob("*/manage.py")))]
+
+
+def _root_of(module: str) -> Path:
+    path = module.replace(".", "/")
+    having = (root for root in _roots() if (root / f"{path}.py").is_file() or (root / path / "__init__.py").is_file())
+    return next(having, Path.cwd())
+
+
+def _of_path(file: Path, what: str) -> tuple[Path, str]:
+    """Returns the folder from which a file is imported, and its module's name."""
+    if not file.is_file():
+        raise ConfigError(f"{what}: there is no file {relpath(file)}; give its path from {Path.cwd()}, or its module's name")
+    root = file.parent
+    while (root / "__init__.py").is_file() and root not in (Path.cwd(), root.parent):
+        root = root.parent
+    parts = file.with_suffix("").relative_to(root).parts
+    return root, ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
+
+
+def _set_up_django(root: Path) -> None:
+    if has_django() or importlib.util.find_spec("django") is None:
+        return
+    if (manage := next((one for one in (Path("manage.py"), root / "manage.py") if one.is_file()), None)) is not None:
+        given = os.environ.get(_SETTINGS)
+        text = manage.read_text(errors="replace")
+        if "execute_from_command_line" in text:
+            _run_until_django(manage.resolve())
+        elif named := _SETTINGS_IN_TEXT.search(text):
+            os.environ[_SETTINGS] = named[1]
+        if given:
+            os.environ[_SETTINGS] = given
+    if settings := os.environ.get(_SETTINGS):
+        import django
+
+        try:
+            django.setup()
+        except ModuleNotFoundError:
+            imported(settings, _SETTINGS)  # says so if the settings themselves are missing
+            raise
+
+
+class _AtDjango(BaseException):
+    """``manage.py`` has made its preparations."""
+
+
+def _run_until_django(manage: Path) -> None:
+    """Runs ``manage.py`` up to where it hands over to Django, for the settings, paths and variables that it sets."""
+    from django.apps import apps
+
+    def stop(*_: object, **__: object) -> NoReturn:
+        raise _AtDjango
+
+    _add_to_path(manage.parent)
+    with (
+        mock.patch("django.core.management.ManagementUtility.execute", stop),
+        mock.patch.object(apps, "populate", stop),  # of ``django.setup()``
+        mock.patch.object(sys, "argv", [str(manage), "check"]),
+        suppress(_AtDjango, SystemExit),
+    ):
+        runpy.run_path(str(manage), run_name="__main__")
