@@ -293,6 +293,7 @@ def test_a_cache_or_what_a_library_keeps_for_itself_is_no_step_and_no_difference
     report = handled(lambda: (os.makedirs(folder, exist_ok=True), keep(f"{folder}/own")))
     assert causes(report) == found
     assert any("scratch folder" in note for note in report.notes) == bool(found)
+    assert any(note.endswith(f"not compared: those in {folder}") for note in report.notes) != bool(found)
 
 
 def test_a_folder_that_an_import_has_made_is_there_in_later_runs(home, tmp_path, monkeypatch):

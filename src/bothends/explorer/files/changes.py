@@ -20,10 +20,12 @@ from bothends.explorer.world.report_values import shown
 from bothends.testing.guard import OutsideGuard, is_logging, is_users
 from bothends.testing.stand_ins import Effect, OutsideCall, Role
 
-__all__ = ["FILES", "Changes", "only_files_are_doubled"]
+__all__ = ["FILES", "KEEPS", "Changes", "only_files_are_doubled"]
 
 FILES = "changed files"
 """The name of the table in a saved state."""
+KEEPS = "keeps"
+"""The kind of occurrence that names the folder of a change which is taken for no work."""
 _COLUMNS = ("path", "content", "lines")
 _DELETED = "‹deleted›"
 _PASSING = re.compile(r"(\.(tmp|temp|part|partial|lock|pid)|~)$")
@@ -58,9 +60,12 @@ class Changes:
 
         That leaves out what a module does when it is imported, logs, caches, and what a library keeps for itself.
         """
-        if not self._recording.running or is_logging() or any(map(_CACHE.search, self._folders_of(path))):
+        if not self._recording.running or is_logging() or _is_importing():
             return False
-        return not (_is_importing() or self._is_for_a_library(path))
+        if any(map(_CACHE.search, self._folders_of(path))) or self._is_for_a_library(path):
+            self._recording.note(KEEPS, shown("path", self._relative(os.path.dirname(path))))
+            return False
+        return True
 
     def happens_once(self, folder: str) -> bool:
         """Returns whether the folder that is made now is made by code whose memory no run resets."""

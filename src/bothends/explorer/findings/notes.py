@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from bothends.explorer.databases import is_postgresql
 from bothends.explorer.databases.saved_states import DEAD
+from bothends.explorer.files.changes import KEEPS
 from bothends.explorer.findings.references import References
 from bothends.explorer.simulations import Ending, Simulation
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
@@ -39,6 +40,8 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
     calls = [b.call for b in undisturbed.recording.boundaries if b.call is not None]
     if paths := [shown("path", path) for call in calls if call.effect is Effect.FILE for _, path in call.arguments]:
         yield f"changes of files go to a scratch folder: {listed(paths)}"
+    if folders := [one.text for one in undisturbed.recording.occurrences if one.kind == KEEPS]:
+        yield f"taken for caches or a library's own files, and not compared: those in {listed(folders)}"
     keyed = [b for b in undisturbed.recording.boundaries if b.call is not None and b.call.key and not b.call.doubtful]
     messages: dict[object, set[str]] = {}
     for b in keyed:
