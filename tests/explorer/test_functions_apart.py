@@ -170,8 +170,8 @@ def test_an_open_pool_of_psycopg2(server):
     [
         ("""db.execute("attach 'other.db' as other").execute("create table other.audit (n)")""", ["real_write"]),
         ("""db.execute("vacuum into 'other.db'")""", ["real_write"]),
-        ("os.makedirs('other.db/invoices')", ["real_write"]),
-        ("os.chmod('shop.db', 0o400)", ["real_write"]),
+        ("os.makedirs('other.db/invoices')", ["nothing_ran"]),
+        ("os.chmod('shop.db', 0o400)", ["nothing_ran"]),
         ("db.execute('update stock set units = units + 1'); db.commit()", ["no_mark"]),
     ],
 )
@@ -181,7 +181,7 @@ def test_a_write_to_another_file_is_found_and_not_carried_out(lite, body, causes
     assert lite.check("app:f") == causes, lite.report
     assert not (lite.path / "other.db").exists()
     assert (lite.path / "shop.db").stat().st_mode == mode
-    assert "--database" not in lite.report["could_not_check"][0]["remedy"]
+    assert not any("--database" in one["remedy"] for one in (*lite.report["could_not_check"], *lite.report["findings"]))
 
 
 CALLS = """
