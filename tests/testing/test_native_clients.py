@@ -4,9 +4,12 @@ test's own."""
 import asyncio
 import contextlib
 import multiprocessing
+import socket
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from multiprocessing import resource_tracker
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
+from urllib.parse import urlsplit
 
 import grpc
 import psycopg2
@@ -126,6 +129,40 @@ def test_the_explorer_refuses_psycopg2_and_a_harness_does_not(postgresql_url):
     assert ("with psycopg2" in explored(call), opened) == (True, [])
     settle(calling(call))
     assert opened == [None]
+
+
+@pytest.mark.parametrize(
+    ("module", "kind", "method", "library"),
+    [
+        ("curl_cffi.curl", "Curl", "perform", "curl_cffi"),
+        ("curl_cffi.aio", "AsyncCurl", "add_handle", "curl_cffi"),
+        ("zmq", "Socket", "send", "pyzmq"),
+        ("uvloop", "Loop", "create_connection", "uvloop"),
+    ],
+)
+def test_the_explorer_refuses_a_method_that_it_knows_by_name(monkeypatch, module, kind, method, library):
+    """The tests do not install these libraries, so a class of that name stands in."""
+    called = []
+    client = type(kind, (), {method: lambda _: called.append(method)})
+    monkeypatch.setitem(sys.modules, module, ModuleType(module))
+    setattr(sys.modules[module], kind, client)
+    assert (f"a call with {library}" in explored(lambda: getattr(client(), method)()), called) == (True, [])
+    getattr(client(), method)()
+    assert called == [method]
+
+
+def test_the_explorer_refuses_a_driver_in_python_on_the_port_of_the_scratch_database(postgresql_url):
+    server = urlsplit(postgresql_url)
+    service = calling(lambda: socket.create_connection((server.hostname, server.port)).close())
+    report = explore(service, [OrderPlaced("1")], database=postgresql_url, budget=3)
+    assert [reason.story[-1].text for reason in report.unchecked] == [f"a call to {server.hostname}:{server.port}"]
+
+
+def test_the_explorer_refuses_a_datagram_that_has_its_address_in_sendmsg():
+    with socket.socket(type=socket.SOCK_DGRAM) as mock:
+        mock.bind(("127.0.0.1", 0))
+        place = mock.getsockname()
+        assert f"a call to 127.0.0.1:{place[1]}" in explored(lambda: mock.sendmsg([b"x"], [], 0, place))
 
 
 def test_the_explorer_refuses_a_spawned_process_and_a_harness_does_not():

@@ -87,7 +87,7 @@ def _watch_sockets(guard: OutsideGuard, put: Put) -> None:
         def send(connection: Any, *arguments: Any) -> Any:
             if guard.is_handling() and connection.family in (socket.AF_INET, socket.AF_INET6):
                 here = connection.getsockname()[:2]
-                there = connection.getpeername()[:2]
+                there = (arguments[3] if len(arguments) > 3 else connection.getpeername())[:2]  # sendmsg may have an address
                 if not guard.is_reachable(*here):  # else this is a server that answers
                     guard.call(*there)
             return plain(connection, *arguments)

@@ -143,7 +143,7 @@ class OutsideGuard:
         self._files = {os.path.realpath(sqlite_file(location(url))) for url in self.databases if url.startswith("sqlite:")}
         self._reachable = set(reachable) | {place for url in self.databases for place in _servers(url)}
         self.psycopg = psycopg
-        self._handling = handling
+        self.handling = handling
         self.strict = strict
         self.is_disturbed = False
         """Whether the run has a fault, whose error may rightly leave jobs in a pool."""
@@ -152,6 +152,10 @@ class OutsideGuard:
         self.attempts: dict[Attempt, None] = {}
         self.unrelated: dict[str, None] = {}
         """Refused actions of threads that no handler is known to use, such as an exporter of metrics, in words."""
+        self.on_allowed: Callable[[str, tuple[object, ...]], None] | None = None
+        """Tells the kernel's guard of an audit event about files that was allowed, and of its paths."""
+        self.collect: Callable[[], None] = lambda: None
+        """Notes what the kernel's guard has refused since the last time."""
         self._threads: WeakSet[threading.Thread] = WeakSet()
         """The threads that run the handlers, and all that these have started."""
         self._temporary: set[str] = set()
@@ -188,14 +192,18 @@ class OutsideGuard:
         """Raises OutsideRefused, and records the action and the line that caused it."""
         if self.works_for_handlers():
             self.note(action, text, advice, _users_line())
-        elif len(self.unrelated) < _ATTEMPTS_MAX:
-            self.unrelated.setdefault(text.removesuffix(","))
+        else:
+            self.note_unrelated(text)
         raise OutsideRefused(f"{text} is refused in a test, where nothing stands in for it: {advice}")
 
     def note(self, action: Action, text: str, advice: str, where: Where | None) -> None:
-        consumer, handler = self._handling()
+        consumer, handler = self.handling()
         if len(self.attempts) < _ATTEMPTS_MAX:
             self.attempts.setdefault(Attempt(action, text, advice, consumer, where or handler))
+
+    def note_unrelated(self, text: str) -> None:
+        if len(self.unrelated) < _ATTEMPTS_MAX:
+            self.unrelated.setdefault(text.removesuffix(","))
 
     def is_own_thread(self) -> bool:
         """Returns whether this thread runs the handlers, or was started for them."""
@@ -223,7 +231,8 @@ class OutsideGuard:
             self.call(host, port)
 
     def is_reachable(self, host: str, port: Any) -> bool:
-        return f"{host}:{port}" in self._reachable
+        """The explorer reaches its database through psycopg alone. On that port, another driver would get the real one."""
+        return not self.strict and f"{host}:{port}" in self._reachable
 
     def write(self, path: Any) -> None:
         """Checks a change of a file. A folder passes, since opening one makes a temporary file without a name."""
@@ -294,6 +303,7 @@ class OutsideGuard:
             elif not one.done():
                 self.note(Action.LEFT, f"the task {getattr(one.get_coro(), '__qualname__', '')}", _WAIT, where)
                 one.cancel()
+        self.collect()
 
     def started(self, one: threading.Thread | asyncio.Task[Any] | Job) -> None:
         """Notes that this thread starts ``one``."""
@@ -415,6 +425,7 @@ _ENTRIES = {
     "os.symlink": slice(1, 2),
 }
 """The events that change something without opening it, and the arguments that name it."""
+_FILES = {**_ENTRIES, **dict.fromkeys(("open", "sqlite3.connect", "tempfile.mkstemp", "tempfile.mkdtemp"), slice(1))}
 _HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
     "socket.connect": _connect,
     "socket.sendto": _connect,
@@ -437,3 +448,5 @@ def _heard(event: str, arguments: tuple[Any, ...]) -> None:
         hear(guard, arguments)
     if guard is not None and event in _ENTRIES:
         guard.change_entry(event, arguments)
+    if guard is not None and event in _FILES and guard.on_allowed is not None and (event != "open" or arguments[2] & WRITING):
+        guard.on_allowed(event, arguments[_FILES[event]])

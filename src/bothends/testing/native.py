@@ -21,6 +21,7 @@ from bothends.testing.patches import Put
 __all__ = ["native_watched"]
 
 _RECORDED = "put it into a function or an object of its own, and recorded(...) around a stand-in for that"
+_OF_A_LOOP = "create_connection create_unix_connection create_datagram_endpoint sock_connect subprocess_exec subprocess_shell"
 _PORTS = {"http": 80, "https": 443}
 
 
@@ -121,6 +122,10 @@ def _driver(name: str, watcher: _Watcher, module: Any) -> None:
     watcher.ask_before(module, "_connect" if name == "psycopg2" else "connect Connect", lambda *_: watcher.call(name))
 
 
+def _methods(library: str, owner: str, names: str, watcher: _Watcher, module: Any) -> None:
+    watcher.ask_before(getattr(module, owner, None), names, lambda *_: watcher.call(library))
+
+
 def _multiprocessing(watcher: _Watcher, module: Any) -> None:
     """Only a forked process is reported to the audit hook."""
     refuse = partial(watcher.guard.refuse, Action.WRITE, "another process (multiprocessing)", _RECORDED)
@@ -130,6 +135,10 @@ def _multiprocessing(watcher: _Watcher, module: Any) -> None:
 _LIBRARIES: dict[str, Callable[[_Watcher, Any], None]] = {
     "pycurl": _pycurl,
     "grpc": _grpc,
+    "curl_cffi.curl": partial(_methods, "curl_cffi", "Curl", "perform"),
+    "curl_cffi.aio": partial(_methods, "curl_cffi", "AsyncCurl", "add_handle"),
+    "zmq": partial(_methods, "pyzmq", "Socket", "connect send"),
+    "uvloop": partial(_methods, "uvloop", "Loop", _OF_A_LOOP),
     "multiprocessing.process": _multiprocessing,
     **{name: partial(_driver, name) for name in ("psycopg2", "MySQLdb", "pyodbc", "oracledb", "cx_Oracle")},
 }

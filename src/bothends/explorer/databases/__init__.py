@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Protocol, TypeVar
@@ -17,7 +18,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps
 from bothends.testing.stand_ins import OutsideCall
 
-__all__ = ["ExploredDatabase", "is_postgresql", "opened", "own_url"]
+__all__ = ["ExploredDatabase", "abandon_scratch", "is_postgresql", "opened", "own_url"]
 
 T = TypeVar("T")
 
@@ -108,6 +109,13 @@ def opened(services: Sequence[Service], url: str, scene: Scene, token: str) -> I
 
     with PostgresqlDatabase(services, where, scene, token).opened() as database:
         yield database
+
+
+def abandon_scratch() -> None:
+    """Drops the scratch databases that exist, since the process ends at once."""
+    scratch = sys.modules.get("bothends.explorer.databases.postgresql.scratch")
+    if scratch is not None:
+        scratch.abandon_all()
 
 
 def is_postgresql(url: str) -> bool:

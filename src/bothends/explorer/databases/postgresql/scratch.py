@@ -19,6 +19,7 @@ from bothends.config.urls import mask
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn
 from bothends.stores.postgresql.pooler import is_made_up
+from bothends.testing.kernel.guard import KERNEL
 
 __all__ = ["PREFIX", "Scratch", "abandon_all", "in_database"]
 
@@ -87,7 +88,8 @@ class Scratch:
             timeout = conninfo_to_dict(where).get("connect_timeout", CONNECT_TIMEOUT_S)
             try:
                 self._orders = where
-                return psycopg.connect(where, autocommit=True, application_name=self.name, connect_timeout=timeout)
+                with KERNEL.exempt():
+                    return psycopg.connect(where, autocommit=True, application_name=self.name, connect_timeout=timeout)
             except psycopg.Error as error:
                 last = error
         raise StoreUnavailable(f"the explorer needs the PostgreSQL server of {mask(url)}: {last}") from last
@@ -159,7 +161,8 @@ class Scratch:
         """Does the work of ``close`` for a process that ends at once. Called from another thread, so it uses a new
         connection, without psycopg's watched methods, and takes a few seconds at most."""
         given = make_conninfo(self._orders, connect_timeout=2, options="-c statement_timeout=3000")
-        server = pq.PGconn.connect(given.encode())
+        with KERNEL.exempt():
+            server = pq.PGconn.connect(given.encode())
         for name in (self.name, self.name + _START):
             if server.exec_(f"drop database if exists {name} with (force)".encode()).status not in _GOOD:
                 for order in _without_force(name):

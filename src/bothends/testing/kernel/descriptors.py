@@ -1,0 +1,59 @@
+"""Finds the connections and files that were open before the check, and on which Python's guard would not see a write."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import socket
+import stat
+from io import FileIO
+
+__all__ = ["Opened", "unseen_descriptors"]
+
+Opened = tuple[int, str, bytes]
+"""The inode behind a descriptor, what a write on it is (``call`` or ``change``), and the address or path."""
+_STANDARD = 3
+_LOGS = ("/dev/log", "/run/systemd/journal/")
+
+
+def unseen_descriptors() -> dict[int, Opened]:
+    """Leaves out Python's own files and network sockets, which logs and debuggers use, and copies of the standard streams."""
+    found = {}
+    streams = set()
+    for descriptor in sorted(map(int, os.listdir("/proc/self/fd"))):
+        with contextlib.suppress(OSError):  # it is closed again, or not connected
+            if descriptor < _STANDARD:
+                streams.add(os.fstat(descriptor).st_ino)
+            elif (opened := _describe(descriptor)) is not None and opened[0] not in streams:
+                found[descriptor] = opened
+    for one in gc.get_objects() if found else ():
+        is_file = type(one) is FileIO and not one.closed
+        if is_file or (issubclass(type(one), socket.socket) and one.fileno() >= 0 and one.family != socket.AF_UNIX):
+            found.pop(one.fileno(), None)
+    return found
+
+
+def _describe(descriptor: int) -> Opened | None:
+    status = os.fstat(descriptor)
+    if stat.S_ISSOCK(status.st_mode):
+        peer = _peer(descriptor)
+        return (status.st_ino, "call", os.fsencode(peer)) if peer and not peer.startswith(_LOGS) else None
+    link = f"/proc/self/fd/{descriptor}"
+    if stat.S_ISREG(status.st_mode) and status.st_nlink and os.lstat(link).st_mode & stat.S_IWUSR:
+        return status.st_ino, "change", os.fsencode(os.readlink(link))
+    return None
+
+
+def _peer(descriptor: int) -> str:
+    """Returns the address to which a socket is connected. That of a pair of sockets is empty."""
+    default_s = socket.getdefaulttimeout()
+    socket.setdefaulttimeout(None)  # else the copy would make the original non-blocking
+    try:
+        with socket.socket(fileno=os.dup(descriptor)) as copy:
+            peer = copy.getpeername()
+            if copy.family == socket.AF_UNIX:
+                return os.fsdecode(peer).replace("\0", "@")
+            return {socket.AF_INET: "{}:{}", socket.AF_INET6: "[{}]:{}"}.get(copy.family, "").format(*peer)
+    finally:
+        socket.setdefaulttimeout(default_s)

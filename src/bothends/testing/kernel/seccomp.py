@@ -1,0 +1,205 @@
+"""Installs a seccomp filter that holds every system call with an effect outside the process, until a supervisor has answered.
+
+The filter applies to all threads and future children, and cannot be removed. It needs Linux 5.7, and no privilege.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import struct
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Literal, NamedTuple
+
+__all__ = ["Unavailable", "calls", "check_platform", "install", "let_read", "tgkill_number"]
+
+
+class Unavailable(Exception):
+    """The kernel cannot guard this process. The message says why."""
+
+
+class _Call(NamedTuple):
+    x86_64: int
+    aarch64: int | None
+    kind: Literal["connect", "send", "message", "write", "run", "open", "mkdir", "change", "hidden"]
+    paths: tuple[tuple[int | None, int], ...] = ()
+    """The positions of a folder's descriptor and of a path among the arguments. The flags of ``open`` follow its path."""
+
+
+_PATH = ((None, 0),)
+_PATH_AT = ((0, 1),)
+_CALLS = {
+    "connect": _Call(42, 203, "connect"),
+    "sendto": _Call(44, 206, "send"),
+    "sendmsg": _Call(46, 211, "message"),
+    "sendmmsg": _Call(307, 269, "message"),
+    "write": _Call(1, 64, "write"),
+    "writev": _Call(20, 66, "write"),
+    "pwrite64": _Call(18, 68, "write"),
+    "pwritev": _Call(296, 70, "write"),
+    "pwritev2": _Call(328, 287, "write"),
+    "sendfile": _Call(40, 71, "write"),
+    "ftruncate": _Call(77, 46, "write"),
+    "fallocate": _Call(285, 47, "write"),
+    "shutdown": _Call(48, 210, "write"),
+    "execve": _Call(59, 221, "run", _PATH),
+    "execveat": _Call(322, 281, "run", _PATH_AT),
+    "open": _Call(2, None, "open", _PATH),
+    "openat": _Call(257, 56, "open", _PATH_AT),
+    "mkdir": _Call(83, None, "mkdir", _PATH),
+    "mkdirat": _Call(258, 34, "mkdir", _PATH_AT),
+    "creat": _Call(85, None, "change", _PATH),
+    "truncate": _Call(76, 45, "change", _PATH),
+    "unlink": _Call(87, None, "change", _PATH),
+    "unlinkat": _Call(263, 35, "change", _PATH_AT),
+    "rmdir": _Call(84, None, "change", _PATH),
+    "rename": _Call(82, None, "change", ((None, 0), (None, 1))),
+    "renameat": _Call(264, 38, "change", ((0, 1), (2, 3))),
+    "renameat2": _Call(316, 276, "change", ((0, 1), (2, 3))),
+    "link": _Call(86, None, "change", ((None, 1),)),
+    "linkat": _Call(265, 37, "change", ((2, 3),)),
+    "symlink": _Call(88, None, "change", ((None, 1),)),
+    "symlinkat": _Call(266, 36, "change", ((1, 2),)),
+    "mknod": _Call(133, None, "change", _PATH),
+    "mknodat": _Call(259, 33, "change", _PATH_AT),
+    "chmod": _Call(90, None, "change", _PATH),
+    "fchmodat": _Call(268, 53, "change", _PATH_AT),
+    "fchmodat2": _Call(452, 452, "change", _PATH_AT),
+    "chown": _Call(92, None, "change", _PATH),
+    "lchown": _Call(94, None, "change", _PATH),
+    "fchownat": _Call(260, 54, "change", _PATH_AT),
+    "utimensat": _Call(280, 88, "change", _PATH_AT),
+    "setxattr": _Call(188, 5, "change", _PATH),
+    "removexattr": _Call(197, 14, "change", _PATH),
+    # A filter cannot see what these do. They seem not to exist, as on older kernels, so libraries use the calls above.
+    "io_uring_setup": _Call(425, 425, "hidden"),
+    "io_uring_enter": _Call(426, 426, "hidden"),
+    "openat2": _Call(437, 437, "hidden"),
+}
+
+
+class _Machine(NamedTuple):
+    audit_arch: int
+    seccomp: int
+    tgkill: int
+
+
+_MACHINES = {"x86_64": _Machine(0xC000003E, 317, 234), "aarch64": _Machine(0xC00000B7, 277, 131)}
+
+# <linux/prctl.h> and <linux/seccomp.h>
+_PR_SET_NO_NEW_PRIVS = 38
+_PR_SET_PTRACER = 0x59616D61
+_SET_MODE_FILTER = 1
+_TSYNC = 1 << 0
+_NEW_LISTENER = 1 << 3
+_TSYNC_ESRCH = 1 << 4
+_WAIT_KILLABLE_RECV = 1 << 5
+_ALLOW = 0x7FFF0000
+_NOTIFY = 0x7FC00000
+_ERRNO = 0x00050000
+
+# Classic BPF, and the offsets in ``struct seccomp_data``
+_LOAD = 0x20
+_JUMP = 0x05
+_IF_EQUAL = 0x15
+_IF_ANY_BIT = 0x45
+_RETURN = 0x06
+_NUMBER = 0
+_ARCH = 4
+_ARGUMENTS = 16
+_WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
+
+_Instruction = tuple[int, int, int, int]
+"""The operation, how many instructions to skip if its condition holds, how many if not, and its operand."""
+
+
+def check_platform() -> None:
+    """Raises Unavailable on a system that has no such filter."""
+    if sys.platform != "linux":
+        raise Unavailable("the kernel's guard needs Linux")
+    if os.uname().machine not in _MACHINES or sys.maxsize < 2**32:
+        raise Unavailable("the kernel's guard needs a 64-bit Python on x86_64 or aarch64")
+
+
+def calls() -> dict[int, tuple[str, tuple[tuple[int | None, int], ...]]]:
+    """Returns the kind and the paths of each system call of the filter, by its number on this machine."""
+    numbers = ((getattr(call, os.uname().machine), call) for call in _CALLS.values())
+    return {number: (call.kind, call.paths) for number, call in numbers if number is not None}
+
+
+def tgkill_number() -> int:
+    return _MACHINES[os.uname().machine].tgkill
+
+
+def let_read(supervisor: int) -> None:
+    """Lets a child read this process's memory, which Yama forbids by default. Without Yama the call fails, and is needless."""
+    ctypes.CDLL(None).prctl(_PR_SET_PTRACER, *map(ctypes.c_ulong, (supervisor, 0, 0, 0)))
+
+
+def install(descriptors: Sequence[int], control: int) -> int:
+    """Returns the descriptor on which the held calls arrive. Raises Unavailable.
+
+    Writes are held only on ``descriptors``. Messages on the socket ``control`` are not, so that the result can be handed over.
+    """
+    instructions = [struct.pack("HBBI", *one) for one in _program(descriptors, control)]
+    code = ctypes.create_string_buffer(b"".join(instructions))
+    program = struct.pack("HP", len(instructions), ctypes.addressof(code))
+    libc = ctypes.PyDLL(None, use_errno=True)  # keeps the GIL: a thread that is held with it would block the handover
+    libc.prctl(_PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+    number = _MACHINES[os.uname().machine].seccomp
+    for newer in (_WAIT_KILLABLE_RECV, 0):  # since Linux 5.19: signals do not interrupt a call that is being decided
+        flags = _TSYNC | _TSYNC_ESRCH | _NEW_LISTENER | newer
+        listener: int = libc.syscall(*map(ctypes.c_long, (number, _SET_MODE_FILTER, flags)), program)
+        if listener >= 0:
+            return listener
+    error = ctypes.get_errno()
+    reasons = {errno.EINVAL: "needs Linux 5.7 with seccomp", errno.EBUSY: "cannot run within a sandbox of the same kind"}
+    raise Unavailable(f"the kernel's guard {reasons.get(error, f'is refused: seccomp says {os.strerror(error)!r}')}")
+
+
+def _program(descriptors: Sequence[int], control: int) -> list[_Instruction]:
+    program = [(_LOAD, 0, 0, _ARCH), (_IF_EQUAL, 1, 0, _MACHINES[os.uname().machine].audit_arch), _return(_ALLOW)]
+    program.append((_LOAD, 0, 0, _NUMBER))
+    for number, (kind, paths) in calls().items():
+        body = _body(kind, paths, control)
+        program += [(_IF_EQUAL, 0, len(body), number), *body]
+    program.append(_return(_ALLOW))
+    end = len(program)
+    program = [(_JUMP, 0, 0, end - at - 1) if one[0] == _JUMP else one for at, one in enumerate(program)]
+    return [*program, *_hold_descriptors(descriptors)]
+
+
+def _body(kind: str, paths: tuple[tuple[int | None, int], ...], control: int) -> list[_Instruction]:
+    """Returns what the filter does with one system call. A jump leads to ``_hold_descriptors``."""
+    to_descriptors = (_JUMP, 0, 0, 0)
+    match kind:
+        case "hidden":
+            return [_return(_ERRNO | errno.ENOSYS)]
+        case "open":
+            return [_load_argument(paths[0][1] + 1), (_IF_ANY_BIT, 0, 1, _WRITING), _return(_NOTIFY), _return(_ALLOW)]
+        case "message":
+            return [_load_argument(0), (_IF_EQUAL, 0, 1, control), _return(_ALLOW), _return(_NOTIFY)]
+        case "send":  # an address has a length
+            return [_load_argument(5), (_IF_EQUAL, 1, 0, 0), _return(_NOTIFY), to_descriptors]
+        case "write":
+            return [to_descriptors]
+    return [_return(_NOTIFY)]
+
+
+def _hold_descriptors(descriptors: Sequence[int]) -> Iterator[_Instruction]:
+    yield _load_argument(0)
+    for descriptor in descriptors:
+        yield _IF_EQUAL, 0, 1, descriptor
+        yield _return(_NOTIFY)
+    yield _return(_ALLOW)
+
+
+def _load_argument(position: int) -> _Instruction:
+    """Loads the lower half of an argument."""
+    return _LOAD, 0, 0, _ARGUMENTS + 8 * position
+
+
+def _return(action: int) -> _Instruction:
+    return _RETURN, 0, 0, action

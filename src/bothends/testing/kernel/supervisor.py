@@ -1,0 +1,292 @@
+"""The process that answers the system calls that the filter holds. It ends with the guarded process, its parent.
+
+A thread would not do, since a held call may own the GIL. This file runs as a script without ``site``, so it imports nothing of
+bothends. It guards against accidents: a program that changes a call's arguments while they are read gets past it.
+
+The guarded process sends rules on standard input, always before the calls that they are for. Each refusal is a line on standard
+output. SIGURG then makes the refused thread write its stack into the same pipe.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import fcntl
+import marshal
+import os
+import select
+import signal
+import socket
+import struct
+import sys
+from typing import Any, NamedTuple
+
+_Paths = tuple[tuple[int | None, int], ...]
+
+# <linux/seccomp.h>
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
+_IS_VALID = 0x80082102
+_ADD_DESCRIPTOR = 0x40182103
+_AT_THIS_NUMBER = 1
+_SET_FLAGS = 0x40082104
+_SYNC_WAKE_UP = 1
+_CONTINUE = 1
+_NOTIFICATION = struct.Struct("QIIiIQ6Q")
+_DESCRIPTOR = struct.Struct("QIIII")
+_RESPONSE = struct.Struct("QqiI")
+
+_AT_FDCWD = -100
+_PATH_MAX = 4096
+_ADDRESS_MAX = 128
+_SHOWN_MAX = 1000
+"""Bytes of a path in a refusal. A line below ``PIPE_BUF`` is written whole or not at all."""
+_MESSAGE_MAX = 1 << 16
+_NO_FILES = (b"/dev/", b"/proc/")
+_HARMLESS_SOCKETS = (b"/dev/log", b"/run/systemd/journal/", b"/run/systemd/userdb/", b"/var/lib/sss/pipes/nss")
+"""System logs, and daemons that know the machine's users."""
+_NAME_CACHE = b"/var/run/nscd/socket"
+"""The C library tries it before each lookup, and then goes on by itself. So it is refused, but not reported."""
+
+
+class _Refusal(NamedTuple):
+    verb: str
+    """``call``, ``change`` or ``run``."""
+    place: bytes = b""
+    """The address or path, if it can be read."""
+    connection: int | None = None
+    """The descriptor of a connection from before the check."""
+
+
+class _Thread:
+    """A thread whose system call is held. Its methods raise OSError if it cannot be read."""
+
+    def __init__(self, tid: int, arguments: list[int]) -> None:
+        self.tid = tid
+        self.arguments = arguments
+
+    def read(self, address: int, size: int) -> bytes:
+        memory = os.open(f"/proc/{self.tid}/mem", os.O_RDONLY)
+        try:
+            return os.pread(memory, size, address & (1 << 56) - 1)  # aarch64 may keep a tag in the top byte
+        finally:
+            os.close(memory)
+
+    def integer(self, position: int) -> int:
+        return ctypes.c_int(self.arguments[position]).value
+
+    def text(self, position: int) -> bytes:
+        address = self.arguments[position]
+        return self.read(address, _PATH_MAX).partition(b"\0")[0] if address else b""
+
+    def absolute(self, path: bytes, folder_position: int | None = None) -> bytes:
+        if path.startswith(b"/"):
+            return path
+        folder = _AT_FDCWD if folder_position is None else self.integer(folder_position)
+        link = f"/proc/{self.tid}/cwd" if folder == _AT_FDCWD else f"/proc/{self.tid}/fd/{folder}"
+        return os.path.join(os.readlink(link.encode()), path)
+
+    def destination(self, kind: str) -> bytes:
+        """Returns the call's ``struct sockaddr``. It is empty for a call on a connected socket."""
+        if kind == "message":
+            address, size = struct.unpack("PI", self.read(self.arguments[1], struct.calcsize("PI")))
+        elif kind == "write":
+            return b""
+        else:
+            address, size = self.arguments[1:3] if kind == "connect" else self.arguments[4:6]
+        return self.read(address, min(size & 0xFFFFFFFF, _ADDRESS_MAX)) if address else b""
+
+
+class _Rules:
+    """Decides about system calls. Between and after checks, other threads still cannot send: a library may retry."""
+
+    def __init__(self, descriptors: dict[int, tuple[int, str, bytes]], temporary_folders: set[bytes], main_thread: int) -> None:
+        self._descriptors = descriptors
+        """What was open before the check: its inode, and the refusal."""
+        self.dead_inode = 0
+        """That of the socket which replaces a refused connection."""
+        self._temporary_folders = temporary_folders
+        self._between_checks: int | None = main_thread
+        """The thread that does the checks, while none runs. It reads the user's database then, and writes reports."""
+        self._exempt: set[int] = set()
+        self._own: set[bytes] = set()
+        """Files and folders of the check's own."""
+        self._seen: dict[int, list[bytes]] = {}
+        """The paths that Python's guard has allowed last in each thread, as they were given."""
+
+    def take(self, verb: str, tid: int, values: list[bytes]) -> None:
+        match verb:
+            case "begin":
+                self._between_checks = None
+            case "end":
+                self._between_checks = tid
+            case "exempt":
+                self._exempt.add(tid)
+            case "restrict":
+                self._exempt.discard(tid)
+            case "own":
+                self._own.update(values)
+            case "seen":
+                self._seen[tid] = values
+
+    def refusal(self, thread: _Thread, kind: str, paths: _Paths) -> _Refusal | None:
+        if thread.tid in self._exempt or thread.tid == self._between_checks or (paths and self._between_checks):
+            return None
+        verb = "run" if kind == "run" else "change" if paths else "call"
+        try:
+            if kind == "run":
+                return _Refusal(verb, thread.text(paths[0][1]))
+            if paths:
+                return next(filter(None, (self._of_path(thread, kind, *path) for path in paths)), None)
+            if destination := thread.destination(kind):
+                return _of_destination(thread, destination)
+        except OSError:
+            return _Refusal(verb)
+        return self._of_descriptor(thread)
+
+    def _of_descriptor(self, thread: _Thread) -> _Refusal | None:
+        if (known := self._descriptors.get(descriptor := thread.integer(0))) is None:
+            return None
+        inode, verb, place = known
+        with contextlib.suppress(OSError):  # it is closed
+            if os.stat(f"/proc/{thread.tid}/fd/{descriptor}").st_ino in (inode, self.dead_inode):
+                return _Refusal(verb, place, descriptor if verb == "call" else None)
+        return None
+
+    def _of_path(self, thread: _Thread, kind: str, folder_position: int | None, position: int) -> _Refusal | None:
+        given = thread.text(position)
+        if not given or given in self._seen.get(thread.tid, ()):
+            return None
+        path = thread.absolute(given, folder_position)
+        if path in self._own or os.path.normpath(path).startswith(_NO_FILES):
+            return None
+        path = os.path.realpath(path)
+        if self._is_own(path) or (kind in ("open", "mkdir") and os.path.isdir(path)):  # O_TMPFILE, or `mkdir -p`
+            return None
+        is_new = kind == "mkdir" or (kind == "open" and thread.arguments[position + 1] & os.O_EXCL)
+        if is_new and os.path.dirname(path) in self._temporary_folders and not os.path.lexists(path):  # mkstemp, mkdtemp
+            self._own.add(path)
+            return None
+        return _Refusal("change", path)
+
+    def _is_own(self, path: bytes) -> bool:
+        while path and path not in self._own:
+            path = path.rpartition(b"/")[0]
+        return bool(path)
+
+
+def _of_destination(thread: _Thread, destination: bytes) -> _Refusal | None:
+    family = int.from_bytes(destination[:2], sys.byteorder)
+    port = int.from_bytes(destination[2:4], "big")
+    if family in (socket.AF_UNSPEC, socket.AF_NETLINK):
+        return None
+    if family == socket.AF_INET and len(destination) >= 8:
+        return _Refusal("call", f"{socket.inet_ntop(family, destination[4:8])}:{port}".encode())
+    if family == socket.AF_INET6 and len(destination) >= 24:
+        return _Refusal("call", f"[{socket.inet_ntop(family, destination[8:24])}]:{port}".encode())
+    if family != socket.AF_UNIX:
+        return _Refusal("call")
+    if not (path := destination[2:].partition(b"\0")[0]):
+        return _Refusal("call", b"@" + destination[2:].strip(b"\0"))
+    return None if path.startswith(_HARMLESS_SOCKETS) else _Refusal("call", thread.absolute(path))
+
+
+class _Supervisor:
+    def __init__(self, control: socket.socket, listener: int, setup: dict[str, Any]) -> None:
+        self._control = control
+        self._listener = listener
+        self._calls: dict[int, tuple[str, _Paths]] = setup["calls"]
+        self._rules = _Rules(setup["descriptors"], setup["temporary_folders"], setup["thread"])
+        self._process: int = setup["process"]
+        self._tgkill: int = setup["tgkill"]
+        self._dead, peer = socket.socketpair()
+        peer.close()
+        self._rules.dead_inode = os.fstat(self._dead.fileno()).st_ino
+        self._libc = ctypes.CDLL(None)
+        self._interrupted: set[int] = set()
+        """Threads whose refused call the signal has interrupted, as before Linux 5.19. They make that call again."""
+
+    def serve(self) -> None:
+        with contextlib.suppress(OSError):  # since Linux 6.6: both processes stay on one core
+            fcntl.ioctl(self._listener, _SET_FLAGS, _SYNC_WAKE_UP)
+        self._control.setblocking(False)
+        waiting = select.poll()
+        waiting.register(self._control, select.POLLIN)
+        waiting.register(self._listener, select.POLLIN)
+        while True:
+            is_held = dict(waiting.poll()).get(self._listener, 0) & select.POLLIN
+            notification = self._receive() if is_held else None
+            if not self._take_rules():
+                return
+            if notification is not None:
+                self._answer(notification)
+
+    def _receive(self) -> bytearray | None:
+        notification = bytearray(_NOTIFICATION.size)
+        return notification if self._ask_kernel(_RECEIVE, notification) else None
+
+    def _take_rules(self) -> bool:
+        """Returns False if the guarded process has ended."""
+        try:
+            while message := self._control.recv(_MESSAGE_MAX):
+                self._rules.take(*marshal.loads(message))
+        except BlockingIOError:
+            return True
+        return False
+
+    def _answer(self, notification: bytearray) -> None:
+        identity, tid, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
+        refusal = self._rules.refusal(_Thread(tid, arguments), *self._calls[number])
+        if refusal is None:
+            self._ask_kernel(_SEND, bytearray(_RESPONSE.pack(identity, 0, 0, _CONTINUE)))
+            return
+        if not self._ask_kernel(_IS_VALID, notification):  # the thread has gone on, so what was read means nothing
+            return
+        if refusal.connection is not None:
+            self._cut(identity, refusal.connection)
+        if tid not in self._interrupted and refusal.place != _NAME_CACHE:
+            self._report(tid, refusal)
+        self._interrupted.add(tid)
+        if self._ask_kernel(_SEND, bytearray(_RESPONSE.pack(identity, 0, -errno.EACCES, 0))):
+            self._interrupted.discard(tid)
+
+    def _cut(self, identity: int, connection: int) -> None:
+        """Puts a closed connection in its place, since a client such as libpq waits for an answer even if its write failed.
+        Other processes keep theirs."""
+        request = _DESCRIPTOR.pack(identity, _AT_THIS_NUMBER, self._dead.fileno(), connection, os.O_CLOEXEC)
+        with contextlib.suppress(OSError):  # the call is no longer held, or Linux is older than 5.9
+            fcntl.ioctl(self._listener, _ADD_DESCRIPTOR, bytearray(request))
+
+    def _report(self, tid: int, refusal: _Refusal) -> None:
+        with contextlib.suppress(BlockingIOError):  # the pipe is full of refusals
+            os.write(1, f"\nrefused {refusal.verb} {tid} {refusal.place[:_SHOWN_MAX].hex()}\n".encode())
+        self._libc.syscall(*map(ctypes.c_long, (self._tgkill, self._process, tid, signal.SIGURG)))
+
+    def _ask_kernel(self, request: int, buffer: bytearray) -> bool:
+        """Returns False if the call is no longer held, since a signal has come or its thread has ended."""
+        try:
+            fcntl.ioctl(self._listener, request, buffer)
+        except (FileNotFoundError, InterruptedError):
+            return False
+        return True
+
+
+def main() -> None:
+    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, signal.SIG_IGN)  # the guarded process needs answers to drop its scratch database
+    with socket.socket(fileno=0) as control, contextlib.suppress(ConnectionError):  # the guarded process has ended
+        if not (message := control.recv(_MESSAGE_MAX << 4)):
+            return
+        setup = marshal.loads(message)
+        address, token = setup["token"]
+        try:
+            control.send(b"ready" if _Thread(setup["process"], []).read(address, len(token)) == token else b"/proc is foreign")
+        except OSError as error:
+            control.send(str(error).encode())
+        for listener in socket.recv_fds(control, 1, 1)[1]:
+            _Supervisor(control, listener, setup).serve()
+
+
+if __name__ == "__main__":
+    main()
