@@ -8,7 +8,7 @@ from types import ModuleType
 
 from bothends.explorer.databases import is_postgresql
 from bothends.explorer.findings.causes import Evidence
-from bothends.explorer.functions.web import has_django
+from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.simulations import Simulation
 from bothends.testing.stand_ins import Effect, OutsideCall, Role
 
