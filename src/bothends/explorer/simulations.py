@@ -39,6 +39,7 @@ from bothends.testing.clients import watched
 from bothends.testing.databases import memory_url
 from bothends.testing.guard import OutsideGuard, Where, is_users
 from bothends.testing.http import http_answered
+from bothends.testing.kernel.guard import KERNEL
 from bothends.testing.opened import open_now
 from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import WATCHING
@@ -139,6 +140,7 @@ class Simulation:
             simulated,
             _quiet(),
             watched(self.guard),
+            KERNEL.beneath(self.guard),
             self.guard.up(),
             databases.opened(self.services, url, self, token) as database,
             self._standing_in(found, database.stores[0].url),
@@ -272,6 +274,7 @@ class Simulation:
         run.close()
         WATCHING.now = None
         violation = None if runaway or recording.is_moot else self._ask_invariant()
+        self.guard.collect()
         self.files.stop()
         self.littered |= dict.fromkeys(changes.littered())
         saved_state = run.saved_state()

@@ -29,7 +29,8 @@ from bothends.explorer.world.statements import kind_of, may_write
 from bothends.explorer.world.turns import Statement
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import Action
-from bothends.testing.patches import replacing
+from bothends.testing.kernel.guard import KERNEL
+from bothends.testing.patches import Put, replacing
 
 __all__ = ["ConnectionState", "Seam", "link_of", "lost"]
 
@@ -92,7 +93,7 @@ class Seam:
         self._scene = scene
         self._name = name
         self._known: set[str] = set().union(*(places(url) | places(url, dbname=name) for url in urls))
-        self._dead = pq.PGconn.connect_start(b"host=/")
+        self._dead = pq.PGconn.connect_start(b"nowhere")  # malformed, so it connects to nothing
         self._dead.finish()
         self._idle: dict[str, list[pq.abc.PGconn]] = {}
         self._records: list[Any] = []
@@ -147,7 +148,8 @@ class Seam:
             key, settings = self._key(conninfo, options)
             made = self._reused(cls, key, settings)
             if made is None:
-                made = plain(cls, key, **settings)
+                with KERNEL.exempt():
+                    made = plain(cls, key, **settings)
             else:
                 made.set_autocommit(settings.get("autocommit", False))
             return self._opened(made, key)
@@ -159,7 +161,7 @@ class Seam:
             key, settings = self._key(conninfo, options)
             made = self._reused(cls, key, settings)
             if made is None:
-                made = await plain(cls, key, **settings)
+                made = await KERNEL.exempt_steps(plain(cls, key, **settings))
             else:
                 await made.set_autocommit(settings.get("autocommit", False))
             return self._opened(made, key)
@@ -318,6 +320,7 @@ class Seam:
         with replacing() as put:
             replace_connect({psycopg.Connection: self._connecting, psycopg.AsyncConnection: self._connecting_async}, put)
             put(*_COMMANDS, _commands(self, BaseConnection._exec_command))
+            _allow_cancelling(put)
             execute = BaseCursor._execute_gen
             for owner, name in _CURSORS:
                 put(owner, name, _statements(self, getattr(owner, name), execute))
@@ -355,6 +358,13 @@ def _set(pgconn: pq.abc.PGconn, setting: bytes) -> None:
     """Changes a setting, unless the connection can take no statement now."""
     if pgconn.transaction_status in (_IDLE, pq.TransactionStatus.INTRANS) and not pgconn.pipeline_status:
         pgconn.exec_(setting)
+
+
+def _allow_cancelling(put: Put) -> None:
+    """A statement is cancelled on a connection of its own, which the kernel would refuse."""
+    cancel = BaseConnection._cancel_gen
+    put(BaseConnection, "_cancel_gen", lambda connection, **options: KERNEL.exempt_steps(cancel(connection, **options)))
+    put(BaseConnection, "cancel", KERNEL.exempting(BaseConnection.cancel))
 
 
 def _refuse_unknown() -> None:
