@@ -63,6 +63,18 @@ def check(
             help="A table, column or call that may differ: orders.attempts, send_mail. May be given more than once.",
         ),
     ] = None,
+    repeat_is_new: Annotated[
+        bool, typer.Option("--repeat-is-new", help="Each call of a function is a new request, and may take effect again.")
+    ] = False,
+    baseline: Annotated[Path | None, typer.Option(metavar="FILE", help="The accepted harms, which are no findings.")] = None,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="'HARM: REASON'",
+            help="Add the harms that begin with these words, or 'all', to the baseline. May be given more than once.",
+        ),
+    ] = None,
+    prune: Annotated[bool, typer.Option("--prune", help="Remove the harms that no longer occur from the baseline.")] = False,
     depth: Annotated[int, typer.Option(min=1, max=2, help="2: pairs of faults as well.")] = 1,
     budget: Annotated[int, typer.Option(min=3, max=10_000_000, help="Runs of each case, at most.")] = BUDGET,
     seed: Annotated[int, typer.Option(help="The same seed gives the same story.")] = 0,
@@ -92,16 +104,20 @@ def check(
 
     name = app_name(app or app_option)
     options: dict[str, Any] = {"depth": depth, "budget": budget, "seed": seed, "ignore": ignore or []}
+    options |= {"baseline": baseline, "accept": accept or [], "prune": prune}
     names = Names()
     if (named := names.code(name)) is None:
         if calls or answers or then or within or user:
             raise output.WrongUse(
                 f"--call, --answer, --then, --within and --user are for a function; write {name.partition(':')[0]}:NAME"
             )
+        if repeat_is_new:
+            raise output.WrongUse("--repeat-is-new is for a function, since no copy of a message is new; leave it out")
         checks = _of_cases(name, cases or [], {**options, "database": database})
     elif cases or database:
         raise output.WrongUse("a function starts from the database that it connects to; leave out --case and --database")
     else:
+        options["repeat_is_new"] = repeat_is_new
         caller = names.caller(named, calls or [], user, within)
         checks = [_of_function(caller, answers or [], names.afterwards(then, caller) if then else None, options)]
     reports: list[Report] = []
@@ -111,6 +127,8 @@ def check(
                 reports.append(one())
             if not json:
                 output.say(as_text(reports[-1]))
+    if named is not None and baseline is None and not json and any(finding.harms for finding in reports[0].findings):
+        output.say("If a harm is intended, see --repeat-is-new, or accept it: --baseline FILE --accept 'HARM: REASON'")
     _write(name, reports, junit, html, json)
     raise typer.Exit(_exit_status(reports))
 

@@ -7,6 +7,7 @@ import functools
 import importlib
 import importlib.util
 import inspect
+import os
 import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -193,6 +194,9 @@ def check(
     seed: int = 0,
     database: str | None = None,
     ignore: Sequence[str] = (),
+    baseline: os.PathLike[str] | None = None,
+    accept: Sequence[str] = (),
+    prune: bool = False,
 ) -> Iterator[Report]:
     """Explores each case, and yields a report for each, with the case's name."""
     for one in cases:
@@ -209,4 +213,7 @@ def check(
             modules=[app.partition(":")[0], one.module],
             calls=one.calls,
             loop=one.loop,
+            baseline=baseline,
+            accept=accept,
+            prune=prune,
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -12,6 +13,7 @@ from typing import Any, Literal, cast
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ExploredDatabase, own_url
+from bothends.explorer.findings.baseline import BaselineOptions
 from bothends.explorer.findings.reports import Report
 from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
@@ -47,6 +49,10 @@ def explore(
     then: Callable[[], object] | None = None,
     stand_ins: Sequence[object] = (),
     ignore: Sequence[str] = (),
+    repeat_is_new: bool = False,
+    baseline: str | os.PathLike[str] | None = None,
+    accept: Sequence[str] = (),
+    prune: bool = False,
 ) -> Report:
     """Explores the handlers of ``service`` (or of several on one database) with ``events``, in this order of publication.
 
@@ -73,6 +79,10 @@ def explore(
     polls it. It reads declared events from their topics, and other values (bytes, text, JSON) from its first topic. Both may be
     ``async def``. Their connections to the service's database lead to a scratch database.
 
+    ``repeat_is_new`` says that each call of a function is a new request, which may take effect again, but only as a whole.
+    ``baseline`` is a file of accepted harms, which are no findings. ``accept`` adds harms to it, each as ``"HARM: REASON"``,
+    and ``prune`` removes the stale ones. These two are for one run by hand, not for a test.
+
     ``depth=2`` also tries pairs of faults. ``budget`` is the largest number of runs (at least 3). ``modules`` names further
     modules of the user's code.
 
@@ -83,10 +93,14 @@ def explore(
     Connections that the user's code opens with psycopg lead there too. Use ``sqlite:///path`` for code that opens its own
     connections; the content of that file is overwritten.
 
-    Raises ConfigError for services that cannot be explored, StoreUnavailable, and the errors of ``start``.
+    Raises ConfigError for services that cannot be explored and for a wrong baseline, StoreUnavailable, and the errors of
+    ``start``.
     """
     if depth not in (1, 2) or budget < 3:
         raise ConfigError(f"explore(depth={depth}, budget={budget}): the depth is 1 or 2, the budget at least 3 runs")
+    if repeat_is_new and (isinstance(service, Service) or not is_code(service)):
+        raise ConfigError("repeat_is_new= is for a function, since a copy of a message is never a new one; leave it out")
+    options = BaselineOptions.read(baseline, accept, prune)
     then = plain_function(then)
     with ExitStack() as stack:
 
@@ -112,7 +126,9 @@ def explore(
         _open(simulation, stack)
         consumers = {one.name: one for service in simulation.services for one in service.consumers.values()}
         own_name = simulation.own.name if simulation.project and simulation.own else simulation.services[0].name
-        return Search(simulation, consumers, depth, budget).report(name or own_name)
+        search = Search(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
+        report = search.report(name or own_name)
+    return options.write(report)
 
 
 def _open(simulation: Simulation, stack: ExitStack) -> None:

@@ -6,7 +6,7 @@ until the fixture is used.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import pytest
@@ -18,11 +18,35 @@ __all__ = ["Survives", "survives_every_crash"]
 
 Survives: TypeAlias = "Callable[..., Report]"
 
+_STALE = "bothends: stale"
+"""The name of a test's property. It reaches the summary from another process too."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("bothends")
+    group.addoption(
+        "--bothends-accept",
+        action="append",
+        default=[],
+        metavar="'HARM: REASON'",
+        help="add the harms that begin with these words, or 'all', to the baseline of each test",
+    )
+    group.addoption("--bothends-prune", action="store_true", help="remove the harms that no longer occur from the baselines")
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    for report in (*terminalreporter.getreports("passed"), *terminalreporter.getreports("failed")):
+        for name, harm in getattr(report, "user_properties", ()):
+            if name == _STALE:
+                terminalreporter.write_line(
+                    f"stale: {harm} no longer occurs in {report.nodeid}; remove it with --bothends-prune"
+                )
+
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "explore(depth=1, budget=2000, seed=0): how survives_every_crash explores in this test",
+        "explore(depth=1, budget=2000, seed=0, baseline=None, repeat_is_new=False): how survives_every_crash explores",
     )
 
 
@@ -35,16 +59,23 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
     It takes the arguments of ``bothends.explorer.explore``, by default with the marker's options, and returns the report.
     Without ``database=`` it explores a service on SQLite in memory, even if the environment names another database. A
     function starts from a copy of what the test's fixtures have put into its database.
+
+    A ``baseline`` in the marker of a module or a class holds for all of its tests, and a relative path starts at pytest's
+    root directory. The options ``--bothends-accept`` and ``--bothends-prune`` change the file.
     """
     marker = request.node.get_closest_marker("explore")
     marked = dict(marker.kwargs) if marker is not None else {}
+    baselines = (one.kwargs["baseline"] for one in request.node.iter_markers("explore") if "baseline" in one.kwargs)
+    marked["baseline"] = next(baselines, None)
 
     def survives(service: Any, events: Sequence[object] = (), **options: Any) -> Report:
         from bothends.explorer import explore
         from bothends.explorer.functions.callers import is_code
 
         usual: dict[str, Any] = {"modules": [request.module.__name__]} if is_code(service) else {"database": "sqlite://"}
-        report = explore(service, events, **{"name": request.node.name, **usual, **marked, **options})
+        options = {"name": request.node.name, **usual, **marked, **options}
+        report = explore(service, events, **options | _baseline_options(request.config, options))
+        request.node.user_properties.extend((_STALE, harm) for entry in report.stale for harm in entry.harms)
         if report.unchecked and not report.findings:
             pytest.fail(f"could not check, which is neither a bug nor a pass\n{report}", pytrace=False)
         if not report.ok:
@@ -52,3 +83,18 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
         return report
 
     return survives
+
+
+def _baseline_options(config: pytest.Config, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Takes ``accept`` and ``prune`` from the command line only: a test that accepted its own findings could never fail."""
+    from bothends.errors import ConfigError
+
+    if options.get("accept") or options.get("prune"):
+        raise ConfigError("a test cannot change its own baseline; run pytest with --bothends-accept or --bothends-prune")
+    if options["baseline"] is None:
+        return {}
+    return {
+        "baseline": config.rootpath / options["baseline"],
+        "accept": config.getoption("bothends_accept", []),
+        "prune": config.getoption("bothends_prune", False),
+    }

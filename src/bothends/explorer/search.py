@@ -1,4 +1,4 @@
-"""Does the runs of one exploration within its budget, and keeps the shortest story for each cause."""
+"""Does the runs of one exploration within its budget, and reports what they have harmed."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer import progress
-from bothends.explorer.databases.saved_states import ERRORS, masks_of
+from bothends.explorer.databases.saved_states import ERRORS, Masks, masks_of
 from bothends.explorer.fault_order import Candidate, pairs, singles
+from bothends.explorer.findings.baseline import Baseline
 from bothends.explorer.findings.calls import effect_of, is_effect
-from bothends.explorer.findings.causes import Cause, Evidence, cause_of
-from bothends.explorer.findings.found import OF_CALLS, Found
+from bothends.explorer.findings.causes import Cause, Evidence
+from bothends.explorer.findings.damage import Assessor, Damage
+from bothends.explorer.findings.found import Found
+from bothends.explorer.findings.harms import Harm, How
+from bothends.explorer.findings.ledger import FINDINGS_MAX, Ledger
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
-from bothends.explorer.findings.own_causes import own_cause_of
 from bothends.explorer.findings.references import References
 from bothends.explorer.findings.refusals import Refusals, RunRefused
 from bothends.explorer.findings.remedies import remedy_for
@@ -29,9 +32,10 @@ from bothends.service import Consumer
 
 __all__ = ["Search"]
 
-FINDINGS_MAX = 20
 REPEAT_FROM = 20
 """Smallest budget with which the explorer also checks that the undisturbed run repeats exactly, and does so without batches."""
+_OF_ONE_REQUEST = frozenset({Fault.DELAYED_COPY, Fault.CRASH_MEETS, Fault.CRASH_FOR_A_DAY})
+"""Faults that only ask what a late attempt does to the same request."""
 
 
 @dataclass(slots=True)
@@ -40,6 +44,8 @@ class Search:
     consumers: Mapping[str, Consumer]
     depth: int
     budget: int
+    baseline: Baseline = field(default_factory=Baseline)
+    repeat_is_new: bool = False
     runs: int = 0
     failed: int = 0
     complete: bool = True
@@ -47,7 +53,10 @@ class Search:
     references: References = field(init=False)
     refusals: Refusals = field(init=False)
     traits: Trait = field(init=False)
-    found: dict[tuple[Cause, str], Found] = field(default_factory=dict)
+    assessor: Assessor = field(init=False)
+    ledger: Ledger = field(init=False)
+    _in_a_row: dict[tuple[object, ...], Ending] = field(default_factory=dict)
+    """The runs with which meetings are compared."""
     met: int = 0
     moot: int = 0
     stalled: bool = False
@@ -65,21 +74,22 @@ class Search:
                 "(threads, the network, a real clock), and stories may not repeat"
             )
         findings = refused(self.refusals, simulation.own) or failures(self.undisturbed, simulation.own) or self._try_singly()
-        if not findings:
+        is_searched = not findings
+        if is_searched:
             self._search()
             self._search_meetings()
             self._search_tasks()
-            self.found = {key: found for key, found in self.found.items() if not found.follows_from(self.found.values())}
-            told = (self._finding(found) for found in list(self.found.values())[:FINDINGS_MAX])
-            findings = [finding for finding in told if finding is not None]
-            if len(findings) < len(self.found) and len(findings) < FINDINGS_MAX:
-                noted.append("a difference that did not show again, from a fresh start, is left out")
-            for finding in wrong_calls(self.undisturbed.recording, self.cleared):
-                if not any((one.cause, one.consumer) == (finding.cause, finding.consumer) for one in findings):
-                    advice = remedy_for(finding.cause, finding.consumer, simulation.own, self.consumers, self.traits)
-                    findings.append(replace(finding, advice=advice))
+            for finding, harm in wrong_calls(self.undisturbed.recording, self.cleared):
+                advice = remedy_for(finding.cause, finding.consumer, simulation.own, self.consumers, self.traits)
+                self.ledger.note_without_fault(replace(finding, advice=advice), harm)
+            findings = self.ledger.findings(self._finding)
+            noted += self.ledger.notes
             findings += refused(self.refusals, simulation.own)
         noted += closing_notes(simulation)
+        if self.repeat_is_new:
+            noted.append("a repeat counts as a new request, so what it does a second time is no finding")
+        noted += [f"nothing is accepted for --accept, since no harm begins with {one!r}" for one in self.baseline.idle_wishes()]
+        unchecked = tuple(one for one in findings if one.cause in UNCHECKED)[:FINDINGS_MAX]
         left = not_tried(
             simulation, self.references, self.consumers, depth=self.depth, met=self.met, moot=self.moot, stalled=self.stalled
         )
@@ -94,7 +104,9 @@ class Search:
             self.complete,
             tuple(noted),
             tuple(left),
-            unchecked=tuple(one for one in findings if one.cause in UNCHECKED)[:FINDINGS_MAX],
+            unchecked=unchecked,
+            accepted=(*self.baseline.accepted(), *self.baseline.added()),
+            stale=tuple(self.baseline.stale(self.depth)) if is_searched and self.complete and not unchecked else (),
         )
 
     def _begin(self) -> None:
@@ -111,6 +123,13 @@ class Search:
             has_invariant=self.simulation.invariant is not None,
             passing=frozenset(name for name, consumer in self.consumers.items() if consumer.gap == "pass"),
         )
+        self.assessor = Assessor(self.references, self.simulation.start, self._masks_for)
+        self.ledger = Ledger(self.baseline, self.simulation.own, self.repeat_is_new)
+
+    def _masks_for(self, plan: Plan, ending: Ending) -> Masks:
+        """Returns the values that differ between this run and the same one a moment later."""
+        noise, _ = self._watch(plan, noise_s=A_MOMENT_S)
+        return masks_of(ending.saved_state, noise.saved_state, self.simulation.start)
 
     def _watch(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> tuple[Ending, bool]:
         """Does a run, and returns whether it has met a refusal."""
@@ -151,27 +170,32 @@ class Search:
     def _search(self) -> None:
         recording = self.undisturbed.recording
         sound: list[tuple[Candidate, Sequence[Boundary]]] = []
+        wrong: list[tuple[Candidate, Sequence[Boundary]]] = []
         open_ = [b for b in recording.boundaries if b.number < recording.last_runs.get(b.consumer, b.number + 1)]
         candidates = list(singles(open_, self._lossy, recording.versions))
         progress.current().expected = min(self.runs + len(candidates), self.budget)
         for candidate in candidates:
             if not self._may_run():
                 return
+            failed = self.failed
             if (ending := self._try({candidate.number: candidate.fault})) is not None:
                 until = min(ending.recording.last_runs.values(), default=None) if self.depth == 2 else 0
-                sound.append((candidate, ending.recording.boundaries[:until]))
-        for (number, fault), _ in sound if self.references.masks.varying else ():  # else nothing depends on the date
+                (sound if self.failed == failed else wrong).append((candidate, ending.recording.boundaries[:until]))
+        firsts = sound + wrong  # one harm must not hide what a further fault adds to it
+        for (number, fault), _ in firsts if self.references.masks.varying else ():  # else nothing depends on the date
             b = recording.boundaries[number]
             if fault is Fault.CRASH_AFTER and b.durable and b.message and b.kind is not Kind.ACK and self._may_run():
                 self._try({number: Fault.CRASH_FOR_A_DAY})
-        for first, boundaries in sound:
+        for first, boundaries in firsts:
             for second in pairs(first, boundaries, self._lossy):
                 if not self._may_run():
                     return
                 self._try({first.number: first.fault, second.number: second.fault})
 
     def _try(self, plan: Plan) -> Ending | None:
-        """Does one disturbed run. Returns None if it did not end like the undisturbed one, or has met a refusal."""
+        """Does one disturbed run. Returns None if no further fault can be tried after it."""
+        if not self._applies(plan):
+            return None
         try:
             ending = self._run(plan)
             verdict = self.references.verdict(ending, plan)
@@ -179,16 +203,17 @@ class Search:
             return None
         if verdict.ok:
             return ending
-        self.failed += 1
         duplicate_fails = False
         if list(plan.values()) == [Fault.DELAYED_COPY]:
             at_once = dict.fromkeys(plan, Fault.DUPLICATE)
             with suppress(RunRefused):
                 duplicate_fails = not self.references.verdict(self._run(at_once), at_once).ok
         evidence = self._evidence(plan, self.undisturbed, ending, verdict, duplicate_fails)
-        if not self._is_known(evidence):
-            self._note(evidence)
-        return None
+        self.failed += self.ledger.note(self.assessor.of_fault(evidence))
+        return ending if ending.runaway is None else None
+
+    def _applies(self, plan: Plan) -> bool:
+        return not self.repeat_is_new or _OF_ONE_REQUEST.isdisjoint(plan.values())
 
     # Two at once
 
@@ -199,11 +224,9 @@ class Search:
         recording = self.undisturbed.recording
         closely = {name for name, consumer in self.consumers.items() if consumer.is_async} | ({own.name} if own else set())
         closely |= {one.consumer for one in recording.occurrences if one.kind == "remembers"}
-        unsafe = {consumer for _, consumer in self.found}  # a crash alone is enough for these
         for base, only in self._bases():
             for meeting, after in meetings(base.recording, self._lossy, closely, only):
-                number, fault = [*meeting.items()][-1]
-                if fault is Fault.CRASH_MEETS and base.recording.boundaries[number].consumer in unsafe:
+                if not self._applies(meeting):
                     continue
                 if not self._may_run(2):
                     return
@@ -229,19 +252,23 @@ class Search:
             self.stalled |= ending.recording.has_stalled
             return
         self.met += 1
-        if (verdict := self._judge_meeting(base, ending)).ok:
+        twice = self.assessor.in_a_row(meeting)
+        reference, masks = (base, self.references.masks) if twice is None else (twice.ending, twice.masks)
+        if (verdict := self._judge_meeting(reference, ending, masks)).ok:
             return
-        if self._judge_meeting(other := self._run(after), ending).ok or other.recording.is_moot:
+        if (key := (*after.items(), after.other)) not in self._in_a_row:
+            self._in_a_row[key] = self._run(after)
+        if self._judge_meeting(other := self._in_a_row[key], ending, masks).ok or other.recording.is_moot:
             return
-        self.failed += 1
-        same = (found for found in self.found.values() if found.evidence.verdict == verdict and found.cause in OF_CALLS)
-        if (known := next(same, None)) is not None:  # the remedy for that call mends the race too
-            known.runs += 1
-        else:
-            self._note(self._evidence(meeting, base, ending, verdict))
+        evidence = replace(self._evidence(meeting, reference, ending, verdict), masks=masks)
+        ends_like_one = twice is not None and self._judge_meeting(base, ending, self.references.masks).ok
+        follows = (
+            twice.harms if twice is not None and ends_like_one else frozenset()
+        )  # wrong only if a repeat is meant to count
+        self.failed += self.ledger.note([self.assessor.of_meeting(evidence, follows)])
 
-    def _judge_meeting(self, reference: Ending, ending: Ending) -> Verdict:
-        verdict = judge(reference, ending, self.references.masks)
+    def _judge_meeting(self, reference: Ending, ending: Ending, masks: Masks) -> Verdict:
+        verdict = judge(reference, ending, masks)
         if verdict.ok:
             verdict = Verdict(wrongly_accepted(reference, ending))
         if reference.violation is not None:  # the order is to blame
@@ -263,9 +290,12 @@ class Search:
                 continue
             if not reference.saved_state.rows.get(ERRORS):  # a task that fails anyway proves nothing
                 self.cleared.add(f"{meeting.other.consumer}.delay")
-            if not ending.recording.is_moot and not (verdict := self._judge_meeting(reference, ending)).ok:
-                self.failed += 1
-                self._note(self._evidence(meeting, reference, ending, verdict))
+            if (
+                not ending.recording.is_moot
+                and not (verdict := self._judge_meeting(reference, ending, self.references.masks)).ok
+            ):
+                harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
+                self.failed += self.ledger.note([Damage(self._evidence(meeting, reference, ending, verdict), {harm})])
 
     # The findings
 
@@ -274,36 +304,13 @@ class Search:
         remembering = {one.consumer for one in self.undisturbed.recording.occurrences if one.kind == "remembers"}
         return Evidence(plan, base, ending, verdict, self.references.masks, self.consumers, duplicate_fails, own, remembering)
 
-    def _note(self, evidence: Evidence) -> None:
-        own = self.simulation.own
-        cause = own_cause_of(evidence, own) if own is not None and evidence.consumer == own.name else cause_of(evidence)
-        key = (cause, evidence.consumer)
-        found = self.found.get(key)
-        if found is None:
-            self.found[key] = Found(evidence, cause)
-            return
-        found.runs += 1
-        fresh = Found(evidence, cause, found.runs)
-        if fresh.length < found.length:
-            self.found[key] = fresh
-
-    def _is_known(self, evidence: Evidence) -> bool:
-        """Returns whether a fault of the relay only causes double effects of consumers for which that is already reported."""
-        if evidence.struck is None or evidence.struck.consumer:
-            return False
-        repeated = {consumer for consumer, _ in evidence.repeated} or ({evidence.consumer} & {evidence.own})
-        known = {consumer for _, consumer in self.found}
-        for (_, consumer), found in self.found.items():
-            found.runs += consumer in repeated
-        return bool(repeated) and repeated <= known
-
     def _finding(self, found: Found) -> Finding | None:
         """Makes a finding. Returns None if the difference does not show again in a second run."""
         plan = found.evidence.plan
         try:
             ending = self._run(plan, detailed=True, afresh=True)
             if isinstance(plan, Meeting):
-                again = self._judge_meeting(found.evidence.undisturbed, ending)
+                again = self._judge_meeting(found.evidence.undisturbed, ending, found.evidence.masks)
             else:
                 again = self.references.verdict(ending, plan)
         except RunRefused:

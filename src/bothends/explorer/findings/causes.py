@@ -190,6 +190,10 @@ class Cause(enum.Enum):
         "treat work that an earlier attempt has done as success, such as a row that exists or an answer of 409, and go on "
         "with the rest",
     )
+    HALF_DONE = (
+        "a request is left half-done: what it did before the fault stays, and the next request does not finish it",
+        "make all changes of a request in one transaction, and commit once, at the end",
+    )
     INVARIANT = (
         "the invariant does not hold although nothing was disturbed",
         "compare the invariant with the story, and fix the one that is wrong",

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 from xml.etree import ElementTree
 
+from bothends.explorer.findings.baseline_file import Entry
 from bothends.explorer.findings.reports import Finding, Report, as_text
 from bothends.explorer.findings.stories import Line, relative
 
@@ -19,6 +20,8 @@ def as_dict(name: str, reports: Sequence[Report]) -> dict[str, Any]:
         "ok": all(reports),
         "findings": sum(len(report.findings) for report in reports),
         "could_not_check": sum(len(report.unchecked) for report in reports),
+        "accepted": sum(len(report.accepted) for report in reports),
+        "stale": sum(len(report.stale) for report in reports),
         "boundaries": sum(report.boundaries for report in reports),
         "runs": sum(report.runs for report in reports),
         "cases": [_report(report) for report in reports],
@@ -39,7 +42,13 @@ def _report(report: Report) -> dict[str, Any]:
         "not_tried": list(report.not_tried),
         "findings": [_finding(finding) for finding in report.findings],
         "could_not_check": [_finding(reason) for reason in report.unchecked],
+        "accepted": [_entry(entry) for entry in report.accepted],
+        "stale": [_entry(entry) for entry in report.stale],
     }
+
+
+def _entry(entry: Entry) -> dict[str, Any]:
+    return {"code": entry.code, "harms": list(entry.harms), "reason": entry.reason}
 
 
 def _finding(finding: Finding) -> dict[str, Any]:
@@ -68,6 +77,7 @@ def _finding(finding: Finding) -> dict[str, Any]:
         ],
         "story": [_line(line) for line in finding.story],
         "in_the_end": list(finding.ending),
+        "harms": list(finding.harms),
         "runs": finding.runs,
     }
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from bothends.explorer.findings.calls import is_effect
+from bothends.explorer.findings.calls import effect_of, is_effect
 from bothends.explorer.findings.causes import Cause, Evidence
+from bothends.explorer.findings.harms import Harm
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import describe, line_at, story_of
@@ -26,21 +27,41 @@ OF_CALLS = (Cause.CALL_WITHOUT_KEY, Cause.CALL_WITH_NEW_KEY, Cause.CALL_LOST, Ca
 _MENDED_WITH = {Cause.OTHER_TRANSACTION: Cause.MARKED_EARLY, Cause.SWALLOWED: Cause.TIMEOUT_AS_FAILURE}
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Found:
-    """The shortest of the ``runs`` that went wrong for one cause in one consumer."""
+    """The shortest of the ``runs`` that went wrong in one way, for one cause in one consumer."""
 
     evidence: Evidence
     cause: Cause
+    shows: frozenset[Harm]
+    """What these runs have harmed."""
+    harms: set[Harm]
+    """The same, with all that has caused it."""
+    is_minor: bool = False
+    """Whether it is told only if no other story shows its harms."""
+    follows: frozenset[Harm] = frozenset()
+    """It is not told while one of these is."""
     runs: int = 1
 
     @property
-    def length(self) -> tuple[int, bool, bool, int]:
+    def length(self) -> tuple[int, bool, int]:
         """Returns the rank of a finding: the shortest story is reported. Among single faults a crash comes first, since its
-        story shows every step. Only a call that has happened shows what is wrong with taking a timeout for a failure."""
+        story shows every step."""
         faults = self.evidence.plan.values()
-        is_harmless = self.cause is Cause.TIMEOUT_AS_FAILURE and Fault.FAILS in faults
-        return len(faults), not any(f.is_crash for f in faults), is_harmless, len(self.evidence.ending.recording.boundaries)
+        return len(faults), not any(f.is_crash for f in faults), len(self.evidence.ending.recording.boundaries)
+
+    @property
+    def is_misleading(self) -> bool:
+        """Only a call that has happened shows what is wrong with taking a timeout for a failure."""
+        return self.cause is Cause.TIMEOUT_AS_FAILURE and Fault.FAILS in self.evidence.plan.values()
+
+    def is_same_mistake(self, other: Found) -> bool:
+        """Returns whether both runs show what the code does after an error of one call, and the other one after a timeout."""
+        ours = self.evidence.struck
+        theirs = other.evidence.struck
+        if other.cause is not Cause.TIMEOUT_AS_FAILURE or Fault.FAILS not in self.evidence.plan.values():
+            return False
+        return ours is not None and theirs is not None and effect_of(ours) == effect_of(theirs)
 
     def follows_from(self, others: Iterable[Found]) -> bool:
         """Returns whether another finding explains this one better."""
@@ -55,7 +76,7 @@ class Found:
         evidence = self.evidence
         plan = self.evidence.plan
         verdict = self.evidence.verdict
-        other = "in the other order" if verdict.by_order else ""
+        other = "in the other order" if verdict.by_order else "after whole requests" if self.cause is Cause.HALF_DONE else ""
         lines = [line for difference in verdict.differences for line in describe(difference, other)]
         if verdict.violation:
             lines.append(f"the invariant does not hold: {verdict.violation}")

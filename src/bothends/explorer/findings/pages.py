@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from bothends.explorer.findings.reports import Finding, Report, reference_of, summary
+from bothends.explorer.findings.reports import Finding, Report, baseline_lines, reference_of, summary
 from bothends.explorer.findings.stories import Line, relative
 
 __all__ = ["as_page", "as_svg"]
@@ -49,7 +49,7 @@ def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
     yield f"<h1>What can go wrong in <code>{escape(name)}</code></h1>"
     for report in reports:
         yield f'<h2 class="{"good" if report.ok else "bad" if report.findings else "unchecked"}">{escape(summary(report))}</h2>'
-        for note in report.notes:
+        for note in (*report.notes, *baseline_lines(report)):
             yield f'<p class="quiet">{_prose(note)}</p>'
         if report.ok:
             yield f'<p class="quiet">not tried: {_prose("; ".join(report.not_tried))}</p>'
@@ -63,6 +63,8 @@ def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
 def _finding(finding: Finding) -> Iterator[str]:
     yield f"<section><h3>{_prose(finding.title)}</h3>"
     yield from _evidence(finding)
+    if finding.harms:
+        yield f"<dt>harm</dt><dd>{'<br>'.join(map(escape, finding.harms))}</dd>"
     yield from _advice("remedy", finding)
 
 

@@ -41,6 +41,7 @@ _MARK = {
     Trait.OWN: _INBOX,
 }
 _LOCK = "before anything is read, lock one row that both need and that exists already"
+_ROW_FOR_IT = f"write a row for {_CALL} in the request's transaction, which a periodic task sends; name that task with --then"
 _ALSO_IN_A_RETRY = "also where a retry finds the work done, instead of returning early"
 
 _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
@@ -129,6 +130,13 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
         Trait.OWN: _INBOX,
         Trait.DJANGO: "write everything on the handler's own connection, and leave the commit to the worker",
         Trait.SQLALCHEMY: "write everything on `ctx.session`, and leave the commit to the worker",
+    },
+    Cause.HALF_DONE: {
+        Trait.HTTP: _ROW_FOR_IT,
+        Trait.MAIL: _ROW_FOR_IT,
+        Trait.QUEUE: _ROW_FOR_IT,
+        Trait.DJANGO: "make all changes of the request within one `transaction.atomic()`",
+        Trait.SQLALCHEMY: "make all changes of the request in one session, with one `commit()` at the end",
     },
     Cause.SWALLOWED: {Trait.OWN: "let the error out, so that the work is tried again: end the except clause with `raise`"},
     Cause.FAILS: {

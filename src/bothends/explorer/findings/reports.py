@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from bothends.explorer.findings.baseline_file import Entry
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.stories import Line, relative
 from bothends.explorer.world.boundaries import Boundary, Fault
+from bothends.telemetry.logs import one_line
 from bothends.testing.guard import Where
 
-__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "reference_of", "summary", "total"]
+__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "baseline_lines", "reference_of", "summary", "total"]
 
 UNCHECKED = frozenset({Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE, Cause.TOO_MANY_ROWS})
 """The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
@@ -41,6 +43,8 @@ class Finding:
     """How many runs failed in this way."""
     advice: str = ""
     """Advice for this finding, if it is more specific than the cause's remedy."""
+    harms: tuple[str, ...] = ()
+    """What is harmed, how and by what, the worst first: ``orders.paid lost by a crash``. A baseline accepts these."""
 
     @property
     def title(self) -> str:
@@ -78,6 +82,10 @@ class Report:
     unchecked: tuple[Finding, ...] = ()
     """Why the code, or a path through it, could not be checked: a refused call or write, code that fails or does nothing
     without any fault, a run without end, or too many rows. These say nothing about its safety."""
+    accepted: tuple[Entry, ...] = ()
+    """The entries of the baseline, with those of their ``harms`` that have occurred. They are no findings."""
+    stale: tuple[Entry, ...] = ()
+    """The entries of the baseline, with those of their ``harms`` that no longer occur."""
 
     @property
     def ok(self) -> bool:
@@ -100,6 +108,8 @@ def summary(report: Report) -> str:
     found = _counted(len(report.findings), "finding")
     if report.unchecked:
         found = f"{found}, and could not check everything" if report.findings else "could not check"
+    if report.accepted:
+        found += f", {len(report.accepted)} accepted"
     how = f"{report.boundaries} boundaries, {report.runs} runs, depth {report.depth}, seed {report.seed}"
     cut = "" if report.complete else "; the budget was used up before everything was tried"
     return f"{report.name}: {found} ({how}){cut}"
@@ -113,6 +123,8 @@ def total(name: str, reports: Sequence[Report]) -> str:
     results = [f"{_counted(findings, 'finding')} in {cases}"] if findings or not unchecked else []
     if unchecked:
         results.append(f"could not check {unchecked} of {cases}")
+    if accepted := sum(len(report.accepted) for report in reports):
+        results.append(f"{accepted} accepted")
     work = f"{sum(report.boundaries for report in reports)} boundaries, {sum(report.runs for report in reports)} runs"
     return f"{name}: {', '.join(results)}, {work}"
 
@@ -120,6 +132,15 @@ def total(name: str, reports: Sequence[Report]) -> str:
 def reference_of(cause: Cause) -> str:
     """Returns where the reasons and the other remedies are."""
     return f"bothends' docs/reference/causes.md#{cause.name.lower()}"
+
+
+def baseline_lines(report: Report) -> Iterator[str]:
+    """Yields a line for each accepted entry, and for each stale harm."""
+    for entry in report.accepted:
+        yield f"accepted: {'; '.join(entry.harms)} ({one_line(entry.reason)})"
+    for entry in report.stale:
+        for harm in entry.harms:
+            yield f"stale: {harm} no longer occurs in {entry.code}; remove it from the baseline with --prune"
 
 
 def _counted(count: int, noun: str) -> str:
@@ -130,6 +151,8 @@ def _lines(report: Report) -> Iterator[str]:
     yield summary(report)
     for note in report.notes:
         yield f"  note: {note}"
+    for line in baseline_lines(report):
+        yield f"  {line}"
     if report.ok:
         yield f"  not tried: {'; '.join(report.not_tried)}"
     for number, finding in enumerate(report.findings, 1):
@@ -146,6 +169,8 @@ def _lines(report: Report) -> Iterator[str]:
 def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
     yield f"finding {number} of {count}: {finding.title}"
     yield from _evidence(finding)
+    for harm in finding.harms:
+        yield f"  harm: {harm}"
     yield f"  likely cause: {finding.cause.meaning}"
     yield f"  remedy: {finding.remedy}"
     yield f"  more: {reference_of(finding.cause)}"

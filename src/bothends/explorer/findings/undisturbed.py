@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from bothends.explorer.findings.calls import same_keys, too_early
 from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.harms import By, Harm, How
 from bothends.explorer.findings.own_causes import without_faults
 from bothends.explorer.findings.refusals import Refusals
 from bothends.explorer.findings.remedies import remedy_for
@@ -99,15 +100,17 @@ def _with_remedy_for_last_call(finding: Finding, own: OwnCode, recording: Record
     return replace(finding, advice=remedy_for(finding.cause, own.name, own, {}, call=last))
 
 
-def wrong_calls(recording: Recording, cleared: Set[str]) -> Iterator[Finding]:
+def wrong_calls(recording: Recording, cleared: Set[str]) -> Iterator[tuple[Finding, Harm]]:
     """Reports calls that share a key or come too early. ``cleared`` are tasks that were run early, without harm."""
     for first, second in same_keys(recording):
         assert second.call is not None
         said = f"{second.text} has the key {second.call.key!r}, as {first.text} had"
-        yield _about(Cause.KEY_REUSED, recording, second, "this key was used before", said)
+        finding = _about(Cause.KEY_REUSED, recording, second, "this key was used before", said)
+        yield finding, Harm((f"call {second.call.name}",), "", How.LOST, By.REUSED_KEY)
     for b in too_early(recording):
         if b.call is not None and b.call.role is not None and b.call.name not in cleared:
-            yield _about(Cause.BEFORE_COMMIT, recording, b, "this takes effect now, before the commit", _EARLY[b.call.role])
+            finding = _about(Cause.BEFORE_COMMIT, recording, b, "this takes effect now, before the commit", _EARLY[b.call.role])
+            yield finding, Harm((f"call {b.call.name}",), "", How.EARLY)
 
 
 def _about(cause: Cause, recording: Recording, call: Boundary, remark: str, said: str) -> Finding:

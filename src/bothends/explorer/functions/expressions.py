@@ -32,7 +32,7 @@ class Expression:
     ValueError for text without quotes that happens to be arithmetic, such as a date."""
 
     def __init__(self, text: str, call: ast.Call, module: ModuleType) -> None:
-        self._text = text
+        self.text = text
         for argument in (*call.args, *(one.value for one in call.keywords)):
             if not any(isinstance(node, ast.Name) for node in ast.walk(argument)):
                 ast.literal_eval(argument)
@@ -74,7 +74,7 @@ class Expression:
         except Exception as error:
             if _NO_ROW.isdisjoint(kind.__name__ for kind in type(error).__mro__):
                 raise
-            self._lack = f"{self._text!r} finds no row: {error}"
+            self._lack = f"{self.text!r} finds no row: {error}"
             raise Permanent(self._lack) from error
         self._was_read = True
 

@@ -1,0 +1,187 @@
+"""Decides which harms of one exploration are accepted, and which entries of the baseline are stale."""
+
+from __future__ import annotations
+
+import os
+import re
+import zlib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from inspect import getclosurevars, isfunction
+from pathlib import Path
+from typing import NamedTuple
+
+from bothends.errors import ConfigError
+from bothends.explorer.findings.baseline_file import REASON_MIN, Entry, is_reason, read_baseline, update_baseline
+from bothends.explorer.findings.harms import By, Harm, How
+from bothends.explorer.findings.reports import Report
+from bothends.explorer.functions.callables import class_of
+from bothends.explorer.functions.expressions import Expression
+from bothends.explorer.functions.samples import Arguments, Request
+from bothends.explorer.loops.code import OwnCode
+from bothends.explorer.simulations import Simulation
+
+__all__ = ["Baseline", "BaselineOptions", "Wish"]
+
+_ALL = "all"
+_DEPTH_MAX = 8
+_ID = re.compile(r"/(?!v\d+(?:/|$))[^/]*\d[^/]*")
+
+
+class Wish(NamedTuple):
+    """Asks to accept the harms that begin with the words of ``start``, or all."""
+
+    start: str
+    reason: str
+
+    @classmethod
+    def parse(cls, text: str) -> Wish:
+        """Reads the text of ``--accept``. Raises ConfigError."""
+        start, _, reason = (" ".join(part.split()) for part in text.partition(": "))
+        if not start or not is_reason(reason):
+            raise ConfigError(
+                f"--accept {text!r} needs a harm, a colon, and a reason of at least {REASON_MIN} characters; write the first "
+                f"words of the harm, or {_ALL}, as in 'deliveries doubled: one row for each attempt, on purpose'"
+            )
+        return cls(start, reason)
+
+    def fits(self, harm: str) -> bool:
+        words = (f"{harm} ", f"{harm} ".removeprefix("call "))
+        return self.start == _ALL or any(one.startswith(f"{self.start} ") for one in words)
+
+
+@dataclass(slots=True)
+class Baseline:
+    """``codes`` has the name in the file of each consumer and function of the exploration, and ``found_by`` that of the
+    exploration itself."""
+
+    entries: Sequence[Entry] = ()
+    wishes: Sequence[Wish] = ()
+    found_by: str = ""
+    codes: Mapping[str, str] = field(default_factory=dict)
+    _listed: set[tuple[str, str]] = field(init=False)
+    _met: set[tuple[str, str]] = field(default_factory=set)
+    """The code and the text of each accepted harm that a run has had."""
+
+    def __post_init__(self) -> None:
+        self._listed = {(entry.code, harm) for entry in self.entries for harm in entry.harms}
+
+    def accept(self, consumer: str, harm: Harm) -> bool:
+        """Notes that a run has had the harm, and returns whether it is accepted. A broken invariant never is, since it would
+        hide its own further assertions."""
+        key = self.codes.get(consumer, consumer), str(harm)
+        if harm.how is How.BROKEN or not (key in self._listed or self._wished_for(str(harm))):
+            return False
+        self._met.add(key)
+        return True
+
+    def _wished_for(self, harm: str) -> str | None:
+        """Returns the reason of the wish that names the harm most closely."""
+        fitting = [wish for wish in self.wishes if wish.fits(harm)]
+        return max(fitting, key=lambda wish: (wish.start != _ALL, len(wish.start))).reason if fitting else None
+
+    def accepted(self) -> list[Entry]:
+        """Returns the entries of the file, with those of their harms that the runs have had."""
+        kept = (replace(one, harms=tuple(h for h in one.harms if (one.code, h) in self._met)) for one in self.entries)
+        return [entry for entry in kept if entry.harms]
+
+    def added(self) -> list[Entry]:
+        """Returns the entries that the wishes ask for: one for each code and reason."""
+        groups: dict[tuple[str, str], list[str]] = {}
+        for code, harm in sorted(self._met - self._listed):
+            groups.setdefault((code, self._wished_for(harm) or ""), []).append(harm)
+        return [Entry(code, tuple(harms), reason, self.found_by) for (code, reason), harms in groups.items()]
+
+    def idle_wishes(self) -> list[str]:
+        """Returns the wishes that no run has had a harm for."""
+        return [wish.start for wish in self.wishes if not any(wish.fits(harm) for _, harm in self._met)]
+
+    def stale(self, depth: int) -> list[Entry]:
+        """Returns the entries that this exploration is meant to meet, with the harms that no run has had. It must have been
+        complete."""
+
+        def is_stale(code: str, harm: str) -> bool:
+            return (code, harm) not in self._met and (depth == 2 or not harm.endswith(By.PAIR))
+
+        own = [one for one in self.entries if one.code in self.codes.values() and one.found_by in ("", self.found_by)]
+        left = (replace(one, harms=tuple(harm for harm in one.harms if is_stale(one.code, harm))) for one in own)
+        return [entry for entry in left if entry.harms]
+
+
+@dataclass(frozen=True, slots=True)
+class BaselineOptions:
+    """The arguments of ``explore`` about the baseline. The file is read before the exploration, and written after it."""
+
+    path: Path | None
+    entries: Sequence[Entry]
+    wishes: Sequence[Wish]
+    prune: bool
+
+    @classmethod
+    def read(cls, path: str | os.PathLike[str] | None, accept: Sequence[str], prune: bool) -> BaselineOptions:
+        """Raises ConfigError."""
+        wishes = [Wish.parse(text) for text in ([accept] if isinstance(accept, str) else accept)]
+        if path is None:
+            if wishes or prune:
+                raise ConfigError("--accept and --prune need a baseline; name its file with --baseline (in Python: baseline=)")
+            return cls(None, (), (), False)
+        return cls(Path(path).absolute(), read_baseline(Path(path), may_be_missing=bool(wishes)), wishes, prune)
+
+    def baseline(self, simulation: Simulation, name: str | None) -> Baseline:
+        """``name`` is that of the case or the test."""
+        if self.path is None:
+            return Baseline()
+        own = simulation.own
+        codes = {consumer.name: consumer.name for one in simulation.services for consumer in one.consumers.values()}
+        codes[""] = simulation.services[0].name if own is None else _name_of(own)
+        if own is not None:
+            codes[own.name] = codes[""]
+        samples = () if own is None else own.messages, getattr(simulation.then, "__name__", None), len(simulation.stand_ins)
+        return Baseline(self.entries, self.wishes, name or _fingerprint(samples), codes)
+
+    def write(self, report: Report) -> Report:
+        """Adds to the file what the report has accepted, and removes what is stale, if that is asked for. Raises
+        ConfigError."""
+        added = report.accepted if self.wishes else ()
+        removed = report.stale if self.prune else ()
+        if self.path is None or not (added or removed):
+            return report
+        update_baseline(self.path, added, removed)
+        pruned = (f"removed from the baseline: {harm}" for entry in removed for harm in entry.harms)
+        return replace(report, notes=(*report.notes, *pruned), stale=() if removed else report.stale)
+
+
+def _name_of(own: OwnCode) -> str:
+    """Returns ``module:function``. Where that would be the same for different code, as for an application, the requests
+    without their ids are part of the name."""
+    written = own.written
+    written = getattr(written, "view_class", None) or getattr(written, "cls", written)
+    if isfunction(written) and "<locals>" in written.__qualname__:  # a decorator without functools.wraps hides the function
+        inner = [one for one in getclosurevars(written).nonlocals.values() if isfunction(one) and one.__name__ != own.name]
+        if len(inner) == 1 and inner[0].__qualname__ == inner[0].__name__:
+            written = inner[0]
+    if (owner := class_of(own.function)) is not None:  # the method may be inherited
+        return f"{owner.__module__}:{owner.__qualname__}.{written.__name__}"
+    name = getattr(written, "__qualname__", None)
+    requests = {f"{one.verb} {_ID.sub('/*', one.path.partition('?')[0])}" for one in own.messages if isinstance(one, Request)}
+    if requests and (name is None or "<" in name):
+        return ", ".join(sorted(requests))
+    return f"{written.__module__}:{name or own.name}"
+
+
+def _fingerprint(samples: object) -> str:
+    """Tells two checks of one function apart, without the values of their calls, which may be secret."""
+    return f"calls {zlib.crc32(ascii(_literal(samples)).encode()):08x}"
+
+
+def _literal(value: object, depth: int = _DEPTH_MAX) -> object:
+    """Keeps what is the same in every process. The text of another object may have its address, or ask a database."""
+    if isinstance(value, Expression):
+        return value.text
+    if isinstance(value, Arguments | Request):
+        value = [getattr(value, one.name) for one in fields(value)]
+    if isinstance(value, dict):
+        value = list(value.items())
+    if isinstance(value, list | tuple) and depth:
+        return [_literal(part, depth - 1) for part in value]
+    return value if isinstance(value, str | bytes | int | float) else type(value).__name__

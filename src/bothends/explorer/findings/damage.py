@@ -1,0 +1,202 @@
+"""Tells what a repeat has harmed from what a fault has.
+
+After a crash or an error a call comes again. Whatever a second, undisturbed call does too is the harm of the repeat. If the
+run then ends neither like one call nor like two, the first attempt has left something undone. So a repeat that is accepted,
+or that counts as a new request, hides nothing that the fault has done.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Set
+from dataclasses import dataclass, field, replace
+from itertools import combinations_with_replacement
+from typing import NamedTuple
+
+from bothends.explorer.databases.saved_states import Masks, SavedState
+from bothends.explorer.findings.causes import Cause, Evidence
+from bothends.explorer.findings.harms import INVARIANT, WORK, By, Comparison, Harm, How
+from bothends.explorer.findings.references import References
+from bothends.explorer.findings.refusals import RunRefused
+from bothends.explorer.findings.verdict import Verdict, judge
+from bothends.explorer.simulations import Ending
+from bothends.explorer.world.boundaries import Fault, Kind, Plan
+from bothends.explorer.world.meetings import COPY, Meeting
+from bothends.explorer.world.recorder import Recording
+
+__all__ = ["Assessor", "Damage", "Repeat"]
+
+_BY_FAULT = {
+    Fault.CRASH_BEFORE: By.CRASH,
+    Fault.CRASH_AFTER: By.CRASH,
+    Fault.TIMER: By.CRASH,
+    Fault.FAILS: By.ERROR,
+    Fault.HAPPENED: By.ERROR,
+    Fault.STATUS_504: By.ERROR,
+    Fault.UNREADABLE: By.ERROR,
+    Fault.LOST_ACK: By.REPEAT,
+    Fault.DUPLICATE: By.REPEAT,
+    Fault.DELAYED_COPY: By.LATE_REPEAT,
+    Fault.MEETS: By.RACE,
+    Fault.CRASH_MEETS: By.CRASH_AND_RACE,
+    Fault.CRASH_FOR_A_DAY: By.OUTAGE,
+}
+"""All other faults make something come late."""
+_IN_A_ROW = (By.CRASH, By.ERROR, By.REPEAT)
+"""After these the next attempt comes before any other call."""
+_ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
+
+
+class Damage(NamedTuple):
+    """The harms that ``evidence`` shows. ``cause`` is set if it need not be concluded. While one of ``follows`` is reported,
+    these harms need no story of their own, since its remedy ends them too."""
+
+    evidence: Evidence
+    harms: Set[Harm]
+    cause: Cause | None = None
+    follows: Set[Harm] = frozenset()
+
+
+class Repeat(NamedTuple):
+    """A run in which calls come again, and nothing else happens. ``masks`` are for comparing other runs with it."""
+
+    ending: Ending
+    masks: Masks
+    harms: Set[Harm]
+
+
+@dataclass(slots=True)
+class Assessor:
+    """``masks_for`` returns the values that differ from run to run under a plan."""
+
+    references: References
+    start: SavedState
+    masks_for: Callable[[Plan, Ending], Masks]
+    _repeats: dict[tuple[str, ...], Repeat | None] = field(default_factory=dict)
+
+    def of_fault(self, evidence: Evidence) -> Iterator[Damage]:
+        """Yields the damage of a run that has ended wrong."""
+        ending = evidence.ending
+        by = _blame(evidence)
+        repeats = list(self._repeats_in(ending.recording))
+        repeated = {harm.effect: harm for repeat in repeats for harm in repeat.harms}
+        effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
+        further = effects - repeated.keys()
+        undone = None
+        is_in_a_row = all(_BY_FAULT.get(fault) in _IN_A_ROW for fault in evidence.plan.values())
+        if ending.runaway is None and further != effects and is_in_a_row:
+            whole = [self._undone(evidence, one, further, by) for one in repeats if one.ending.runaway is None]
+            undone = min(whole, key=lambda damage: sum(len(harm.tables) for harm in damage.harms), default=None)
+        if undone is not None:
+            effects -= {effect for effect in further if _is_of_the_retry(effect, undone.evidence.verdict)}
+        harms = {repeated.get(effect) or effect._replace(by=by) for effect in effects}
+        yield Damage(evidence, harms)
+        if undone is not None:
+            yield undone
+        elif ending.runaway is not None:
+            behind = {one._replace(by=by) for one in self._lost_when_stuck(ending) if one not in repeated}
+            differences = evidence.masks.differences(evidence.undisturbed.saved_state, ending.saved_state)
+            yield Damage(replace(evidence, verdict=Verdict(tuple(differences))), behind, follows=harms)
+
+    def of_meeting(self, evidence: Evidence, follows: Set[Harm] = frozenset()) -> Damage:
+        by = _blame(evidence)
+        effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
+        return Damage(evidence, {effect._replace(by=by) for effect in effects}, follows=follows)
+
+    def in_a_row(self, meeting: Meeting) -> Repeat | None:
+        """Returns the run with two equal calls in a row, if the meeting is between them and the second one has an effect."""
+        if not meeting.other.message.startswith(COPY):
+            return None
+        repeat = self._repeat((meeting.other.message.removeprefix(COPY),))
+        return repeat if repeat is not None and repeat.harms and repeat.ending.runaway is None else None
+
+    def _effects(self, verdict: Verdict, reference: Ending, masks: Masks) -> set[Harm]:
+        """Returns the harms of a verdict, without what has caused them."""
+        effects = Comparison(self.start, reference.saved_state, masks).harms(verdict.differences)
+        if verdict.runaway is not None:
+            effects.add(Harm((WORK,), "", How.STUCK))
+        if verdict.deadlock:
+            effects.add(Harm((WORK,), "", How.DEADLOCKED))
+        if verdict.violation is not None:
+            effects.add(Harm((INVARIANT,), "", How.BROKEN))
+        return effects
+
+    def _lost_when_stuck(self, ending: Ending) -> set[Harm]:
+        undisturbed = self.references.undisturbed
+        masks = self.references.masks
+        verdict = Verdict(tuple(masks.differences(undisturbed.saved_state, ending.saved_state)))
+        return {effect for effect in self._effects(verdict, undisturbed, masks) if effect.how is How.LOST}
+
+    def _undone(self, evidence: Evidence, repeat: Repeat, further: Set[Harm], by: By) -> Damage:
+        """Returns what the run lacks of a whole repeat, apart from the ``further`` harms that the fault has done."""
+        verdict = Verdict(judge(repeat.ending, evidence.ending, repeat.masks).differences)
+        effects = self._effects(verdict, repeat.ending, repeat.masks)
+        known = {effect.subject for effect in further if not _is_of_the_retry(effect, verdict)}
+        tables = tuple(sorted({effect.tables[0] for effect in effects if effect.subject not in known}))
+        verdict = verdict.only(lambda difference: difference.table in tables)
+        harms = {Harm(tables, "", How.UNDONE, by)} if tables else set()
+        return Damage(replace(evidence, verdict=verdict), harms, Cause.HALF_DONE, repeat.harms)
+
+    def _repeats_in(self, recording: Recording) -> Iterator[Repeat]:
+        """Yields the runs without a fault in which the same calls come again: at most one for each fault."""
+        again = _calls(recording) - _calls(self.references.undisturbed.recording)
+        for count in range(1, len(recording.applied) + 1):
+            for calls in combinations_with_replacement(again, count):
+                if Counter(calls) <= again and (repeat := self._repeat(calls)) is not None:
+                    yield repeat
+
+    def _repeat(self, calls: tuple[str, ...]) -> Repeat | None:
+        """Returns the run in which each of these calls comes once more, or None if that run cannot be judged."""
+        if not calls:
+            return Repeat(self.references.undisturbed, self.references.masks, frozenset())
+        if calls not in self._repeats:
+            try:
+                self._repeats[calls] = self._run_repeat(calls)
+            except RunRefused:  # the report says that it could not be checked
+                self._repeats[calls] = None
+        return self._repeats[calls]
+
+    def _run_repeat(self, calls: tuple[str, ...]) -> Repeat | None:
+        if (shorter := self._repeat(calls[:-1])) is None:
+            return None
+        recording = shorter.ending.recording
+        last = [b.number for b in recording.boundaries if b.kind is Kind.RECEIVE and b.message == calls[-1]][-1:]
+        plan = {**recording.plan, **dict.fromkeys(last, Fault.DUPLICATE)}
+        ending = self.references.run(plan)
+        undisturbed = self.references.undisturbed
+        masks = self.references.masks
+        effects = self._effects(judge(undisturbed, ending, masks), undisturbed, masks)
+        if ending.runaway is not None:
+            effects |= self._lost_when_stuck(ending)
+        elif effects:  # the second call may write a time or a random value where the first does not
+            masks = self.masks_for(plan, ending)
+        return Repeat(ending, masks, {effect._replace(by=By.REPEAT) for effect in effects})
+
+
+def _is_of_the_retry(effect: Harm, lacking: Verdict) -> bool:
+    """Returns whether a row only differs because it is the second attempt's, while the first one's is ``lacking``."""
+    return effect.how is How.DIFFERENT and any((one.table,) == effect.tables and not one.surplus for one in lacking.differences)
+
+
+def _calls(recording: Recording) -> Counter[str]:
+    return Counter(b.message for b in recording.boundaries if b.kind is Kind.RECEIVE)
+
+
+def _blame(evidence: Evidence) -> By:
+    faults = [_BY_FAULT.get(fault, By.DELAY) for fault in evidence.plan.values()]
+    if len(faults) > 1 and not isinstance(evidence.plan, Meeting):
+        return By.PAIR
+    return By.SWALLOWED if faults[-1] is By.ERROR and _is_swallowed(evidence) else faults[-1]
+
+
+def _is_swallowed(evidence: Evidence) -> bool:
+    """Returns whether the attempt that met the error has ended as a success."""
+    struck = evidence.struck
+    if struck is None or not struck.users:
+        return False
+    recording = evidence.ending.recording
+    messages = (struck.message, *recording.members(struck.message))
+    for one in recording.occurrences:
+        if one.after > struck.number and one.kind in _ENDS_AN_ATTEMPT and one.message in messages:
+            return (one.kind, one.text) == ("outcome", "processed")
+    return True

@@ -1,0 +1,178 @@
+"""Names what a run has harmed, how, and by what: ``orders.paid lost by a crash``.
+
+A harm is the identity of a finding. It has no line, count or value in it, so it stays the same while unrelated code changes.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from typing import NamedTuple
+
+from bothends.explorer.databases.saved_states import DEAD, ERRORS, WAITING, Difference, Masks, Row, SavedState
+from bothends.explorer.world.report_values import shown
+from bothends.telemetry.logs import one_line
+
+__all__ = ["INVARIANT", "WORK", "By", "Comparison", "Harm", "How", "is_harm"]
+
+WORK, INVARIANT = "the work", "the invariant"
+"""What is harmed, if that is no table, call or event."""
+_OUTSIDE = ("call ", "event ")
+_NUMBER = re.compile(r"-?\d+(\.\d+)?")
+
+
+class How(enum.StrEnum):
+    LOST = "lost"
+    DOUBLED = "doubled"
+    EXTRA = "added"
+    """The undisturbed run makes no such row or call."""
+    DIFFERENT = "different"
+    UNDONE = "left undone"
+    """An attempt has ended before it, and its other effects remain beside those of the next attempt."""
+    EARLY = "ahead of the commit"
+    STUCK = "stuck"
+    DEADLOCKED = "deadlocked"
+    BROKEN = "broken"
+
+
+class By(enum.StrEnum):
+    NOTHING = ""
+    REPEAT = "a repeat"
+    LATE_REPEAT = "a late repeat"
+    CRASH = "a crash"
+    ERROR = "an error"
+    SWALLOWED = "a swallowed error"
+    RACE = "a race"
+    DELAY = "a delay"
+    REUSED_KEY = "a reused key"
+    OUTAGE = "a long outage"
+    CRASH_AND_RACE = "a crash and a race"
+    PAIR = "two faults"
+
+    @property
+    def is_compound(self) -> bool:
+        """Whether it is a simpler fault and something more. It then harms at least what that fault does."""
+        return self in (By.OUTAGE, By.CRASH_AND_RACE, By.PAIR)
+
+
+_HARM = re.compile(rf"\S.* ({'|'.join(How)})( by ({'|'.join(filter(None, By))}))?")
+
+
+def is_harm(text: str) -> bool:
+    """Returns whether the text has the form of a harm."""
+    return _HARM.fullmatch(text) is not None
+
+
+class Harm(NamedTuple):
+    """``tables`` has one name of the saved state, or all that an attempt has left undone. ``column`` is empty if whole rows
+    are harmed."""
+
+    tables: tuple[str, ...]
+    column: str
+    how: How
+    by: By = By.NOTHING
+
+    def __str__(self) -> str:
+        what = ", ".join(map(_without_secrets, self.tables))
+        if self.column:
+            what += f" ({self.column})" if what.startswith(_OUTSIDE) else f".{self.column}"
+        return one_line(f"{what} {self.how}{f' by {self.by}' if self.by else ''}")
+
+    @property
+    def effect(self) -> Harm:
+        """The harm, whatever has caused it."""
+        return self._replace(by=By.NOTHING)
+
+    @property
+    def subject(self) -> tuple[tuple[str, ...], str]:
+        return self.tables, self.column
+
+    @property
+    def rank(self) -> int:
+        """0 for the worst. What has reached another system comes first, since no update takes it back."""
+        if self.how is How.BROKEN:
+            return 2
+        if self.tables[0] in (DEAD, WAITING, ERRORS) or self.how not in (How.DOUBLED, How.EXTRA, How.DIFFERENT):
+            return 1
+        if self.how is How.DIFFERENT:
+            return 3
+        return 0 if self.tables[0].startswith(_OUTSIDE) else 4
+
+    def covers(self, other: Harm) -> bool:
+        """Returns whether a story of this harm shows the other one too. What is lost as a whole is also lost in part."""
+        if self.how is other.how is How.UNDONE:
+            return set(other.tables) <= set(self.tables)
+        is_part = self.how is How.LOST and other.how in (How.LOST, How.DIFFERENT) and self.column in ("", other.column)
+        return self.tables == other.tables and (is_part or self.effect == other.effect)
+
+
+def _without_secrets(name: str) -> str:
+    """Hides tokens in the path of a URL, since a baseline is committed."""
+    server, slash, path = name.partition("/")
+    return server + slash + shown("path", path) if path else name
+
+
+class Comparison(NamedTuple):
+    """Reads harms from the differences to ``reference``. ``start`` is the state with which each run begins."""
+
+    start: SavedState
+    reference: SavedState
+    masks: Masks
+
+    def harms(self, differences: Iterable[Difference]) -> set[Harm]:
+        return {Harm((one.table,), column, how) for one in differences for column, how in self._changes(one)}
+
+    def _changes(self, difference: Difference) -> Iterator[tuple[str, How]]:
+        """Yields each column that is harmed, or an empty name for whole rows. One does not make up for another: a mail that
+        is sent twice does not stand for one that is lost."""
+        table = difference.table
+        before = self.masks.apply(self.start, table)
+        usual = self.masks.apply(self.reference, table)
+        missing = list(difference.missing)
+        surplus = list(difference.surplus)
+        if table.startswith(_OUTSIDE) and any(row in usual for row in surplus):
+            yield "", How.DOUBLED
+            surplus = [row for row in surplus if row not in usual]
+        if len(missing) > len(surplus):
+            yield "", How.LOST
+        elif len(surplus) > len(missing):
+            is_undeleted = not Counter(surplus) - (before - usual)
+            yield "", How.LOST if is_undeleted else How.DOUBLED if usual - before else How.EXTRA
+        if not missing or not surplus:
+            return
+        changed = False
+        for place, name in enumerate(difference.columns):
+            expected = _column(missing, place)
+            found = _column(surplus, place)
+            if expected - found and found - expected:
+                changed = True
+                yield name, How.LOST if self._falls_short(table, name, expected - found, found - expected) else How.DIFFERENT
+        if not changed:  # the same values, in other rows
+            yield "", How.DIFFERENT
+
+    def _falls_short(self, table: str, name: str, expected: Counter[str], found: Counter[str]) -> bool:
+        """Returns whether a column has kept the values of the start, or its numbers have only gone a part of the way."""
+        columns = self.start.columns.get(table, ())
+        if name not in columns or columns != self.reference.columns.get(table):
+            return False
+        before = _column(self.masks.apply(self.start, table).elements(), columns.index(name))
+        usual = _column(self.masks.apply(self.reference, table).elements(), columns.index(name))
+        if not found - (before - usual):
+            return True
+        steps = _change(before - usual, usual - before)
+        error = _change(expected, found)
+        return steps is not None and error is not None and steps * error < 0 and abs(error) <= abs(steps)
+
+
+def _column(rows: Iterable[Row], place: int) -> Counter[str]:
+    return Counter(row[place] for row in rows if place < len(row))
+
+
+def _change(old: Counter[str], new: Counter[str]) -> Decimal | None:
+    """Returns by how much the sum has grown, if as many numbers have taken the place of the old ones."""
+    if old.total() != new.total() or not all(map(_NUMBER.fullmatch, old + new)):
+        return None
+    return sum(map(Decimal, new.elements()), Decimal()) - sum(map(Decimal, old.elements()), Decimal())
