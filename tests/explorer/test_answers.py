@@ -14,7 +14,8 @@ from bothends.errors import ConfigError
 from bothends.explorer import answering, explore
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.functions.servers import given_answers
-from bothends.testing.http import http_answered, parts_of
+from bothends.testing.http import http_answered
+from bothends.testing.http_messages import parts_of
 from tests.explorer.test_mail import port  # noqa: F401
 
 URL = "http://127.0.0.1:9"

@@ -7,12 +7,13 @@ The guard refuses the requests of all others, and multipart forms.
 from __future__ import annotations
 
 import io
-from typing import Any, ClassVar
+from collections.abc import Callable, Mapping
+from typing import Any, ClassVar, Protocol
 from urllib.parse import urlsplit
 
 import pycurl
 
-from bothends.testing.http import Answering, Find, Headers, head_of, parts_of
+from bothends.testing.http_messages import Answer, Headers, head_of, parts_of
 from bothends.testing.stand_ins import CallFailed, CallTimedOut
 
 __all__ = ["Curl"]
@@ -29,10 +30,15 @@ _AS_FUNCTION = {
 _BODY_MAX = 100_000_000
 
 
+class Server(Protocol):
+    def answer(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer: ...
+
+
 class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
     """Is an ordinary handle unless ``find`` is set."""
 
-    find: ClassVar[Find | None] = None
+    find: ClassVar[Callable[[str, int], Server | None] | None] = None
+    """Returns the stand-in for a host and a port."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -84,7 +90,7 @@ class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
     def perform_rs(self) -> str:
         return self.perform_rb().decode()
 
-    def _ask(self, server: Answering, path: str) -> None:
+    def _ask(self, server: Server, path: str) -> None:
         options = self._options
         lines = [_text(line).partition(":") for line in options.get(pycurl.HTTPHEADER) or ()]
         default = [("content-type", "application/x-www-form-urlencoded")] if self._verb == "POST" else []

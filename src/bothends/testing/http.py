@@ -14,7 +14,7 @@ import os
 import re
 import ssl
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from email.parser import BytesParser
 from typing import Any, TypeAlias
@@ -22,38 +22,18 @@ from urllib.parse import parse_qsl, urlsplit
 
 from bothends.errors import ConfigError
 from bothends.testing.guard import GUARDS
+from bothends.testing.http_messages import Answer, Headers, head_of, parts_of
 from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import WATCHING, CallFailed, CallTimedOut, Effect, OutsideCall, RecordedPort
 
-__all__ = ["Answer", "Answering", "Find", "Headers", "answering", "head_of", "http_answered", "parts_of"]
+__all__ = ["Answer", "Answering", "answering", "http_answered"]
 
-Answer: TypeAlias = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
-"""Status, body, and any headers."""
 Find: TypeAlias = Callable[[str, int], "Answering | None"]
 """Returns the stand-in for a host and a port."""
 _KEY = re.compile("idempoten(cy|t|ce)|^paypal-request-id$|dedup(lication)?_?(key|id)", re.IGNORECASE)
 _OVERWRITING = frozenset({"PUT", "DELETE"})
 _ID = re.compile(r"/(?!v\d+(/|$))[^/]*\d[^/]*")
 _READING = frozenset({"GET", "HEAD", "OPTIONS"})
-_HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+: [\t -~\xa0-\xff]*", re.ASCII)
-_FRAMING = ("content-length", "transfer-encoding", "connection")
-"""Headers that describe the transport, which is not the stand-in's."""
-
-
-class Headers(Mapping[str, str]):
-    """Finds a header by its name in any case. Iteration gives names in lower case."""
-
-    def __init__(self, given: Iterable[tuple[str, str]]) -> None:
-        self._values = {name.lower(): value for name, value in given}
-
-    def __getitem__(self, name: str) -> str:
-        return self._values[name.lower()]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._values)
-
-    def __len__(self) -> int:
-        return len(self._values)
 
 
 class Answering(RecordedPort):
@@ -152,24 +132,6 @@ class _Response(io.BytesIO):
             self.write(head_of(status, body, headers) + body)
             self.seek(0)
         return super().readline(size)
-
-
-def parts_of(answer: Answer) -> tuple[int, bytes, dict[str, str]]:
-    """Returns status, body and headers, with names in lower case. Raises ConfigError for a header that HTTP cannot carry."""
-    status, body = answer[:2]
-    headers = {"content-type": "application/json"} if body.startswith((b"{", b"[")) else {}
-    for name, value in answer[2].items() if len(answer) > 2 else ():
-        if not _HEADER.fullmatch(f"{name}: {value}"):
-            raise ConfigError(f"a stand-in answers with the header {name!r}: {value!r}; give it one line of Latin-1 text")
-        headers[name.lower()] = str(value)
-    return status, body, {name: value for name, value in headers.items() if name not in _FRAMING}
-
-
-def head_of(status: int, body: bytes, headers: Mapping[str, str]) -> bytes:
-    """Returns the lines of a response that come before its body."""
-    lines = [f"HTTP/1.1 {status} {http.client.responses.get(status, '')}", f"Content-Length: {len(body)}", "Connection: close"]
-    lines += [f"{name.title()}: {value}" for name, value in headers.items()]
-    return "".join(f"{line}\r\n" for line in (*lines, "")).encode("latin-1")
 
 
 class _Socket:

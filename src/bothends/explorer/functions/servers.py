@@ -13,7 +13,8 @@ from typing import Any, NamedTuple
 
 from bothends.errors import ConfigError
 from bothends.testing.guard import is_users
-from bothends.testing.http import Answer, Answering, parts_of
+from bothends.testing.http import Answering
+from bothends.testing.http_messages import Answer, parts_of
 from bothends.testing.patches import replacing
 
 __all__ = ["Servers", "given_answers"]

@@ -1,0 +1,52 @@
+"""The parts of HTTP requests and answers that the stand-ins for all clients share."""
+
+from __future__ import annotations
+
+import http.client
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TypeAlias
+
+from bothends.errors import ConfigError
+
+__all__ = ["Answer", "Headers", "head_of", "parts_of"]
+
+Answer: TypeAlias = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
+"""Status, body, and any headers."""
+_HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+: [\t -~\xa0-\xff]*", re.ASCII)
+_FRAMING = ("content-length", "transfer-encoding", "connection")
+"""Headers that describe the transport, which is not the stand-in's."""
+
+
+class Headers(Mapping[str, str]):
+    """Finds a header by its name in any case. Iteration gives names in lower case."""
+
+    def __init__(self, given: Iterable[tuple[str, str]]) -> None:
+        self._values = {name.lower(): value for name, value in given}
+
+    def __getitem__(self, name: str) -> str:
+        return self._values[name.lower()]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+
+def parts_of(answer: Answer) -> tuple[int, bytes, dict[str, str]]:
+    """Returns status, body and headers, with names in lower case. Raises ConfigError for a header that HTTP cannot carry."""
+    status, body = answer[:2]
+    headers = {"content-type": "application/json"} if body.startswith((b"{", b"[")) else {}
+    for name, value in answer[2].items() if len(answer) > 2 else ():
+        if not _HEADER.fullmatch(f"{name}: {value}"):
+            raise ConfigError(f"a stand-in answers with the header {name!r}: {value!r}; give it one line of Latin-1 text")
+        headers[name.lower()] = str(value)
+    return status, body, {name: value for name, value in headers.items() if name not in _FRAMING}
+
+
+def head_of(status: int, body: bytes, headers: Mapping[str, str]) -> bytes:
+    """Returns the lines of a response that come before its body."""
+    lines = [f"HTTP/1.1 {status} {http.client.responses.get(status, '')}", f"Content-Length: {len(body)}", "Connection: close"]
+    lines += [f"{name.title()}: {value}" for name, value in headers.items()]
+    return "".join(f"{line}\r\n" for line in (*lines, "")).encode("latin-1")
