@@ -1,5 +1,8 @@
 """What ``bothends check`` can name: methods, commands, applications and tasks, with rows as arguments."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from tests.explorer.test_functions import SETTINGS
@@ -418,9 +421,37 @@ HUEY = """
 
 
 def test_the_body_of_a_task_is_checked_and_not_its_enqueueing(shop):
-    shop.write("tasks.py", HUEY, {'@huey.lock_task("stock")\n': ""})
+    shop.write("tasks.py", HUEY)
     assert shop.check("tasks:ship", "--call", "2") == ["no_mark"], shop.report
     assert any("without its queue" in note for note in shop.report["notes"])
+
+
+EARLY = """
+def pay():
+    with closing(sqlite3.connect("shop.db")) as db, db:
+        db.execute("update orders set paid = true where id = 7")
+        confirm(7)
+
+@huey.task()
+def confirm(order):
+    assert sql("select paid from orders where id = ?", order) == [(1,)]
+"""
+
+
+@pytest.mark.parametrize(
+    ("changes", "causes"),
+    [
+        ({}, ["task_lost"]),
+        ({"        ship(2)": "        pass\n    ship(2)"}, []),
+        ({"def note": f"import sqlite3\nfrom contextlib import closing{EARLY}\ndef note"}, ["before_commit"]),
+    ],
+    ids=["lost", "twin", "early"],
+)
+def test_a_task_that_the_code_gives_to_huey_is_noted(shop, changes, causes):
+    shop.write("tasks.py", HUEY, changes)
+    assert shop.check("tasks:pay") == causes, shop.report
+    with closing(sqlite3.connect(shop.path / "huey.db")) as queue:
+        assert queue.execute("select count(*) from task").fetchone() == (0,)
 
 
 def test_then_runs_the_body_of_a_task(shop):

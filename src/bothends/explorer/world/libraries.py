@@ -1,15 +1,12 @@
-"""Stands in for what Celery, FastStream and Django send to other systems: tasks, messages, cache entries and mail.
+"""Stands in for what task queues, FastStream and Django send to other systems: tasks, messages, cache entries and mail.
 
 Users cannot put ``recorded`` around these without changing their code. A library is only touched if it has been imported.
 """
 
 from __future__ import annotations
 
-import functools
-import hashlib
 import platform
 import sys
-import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -17,15 +14,12 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from bothends.explorer.world.mail import answer_smtp, send_django_mail_by_smtp
-from bothends.explorer.world.recorder import Recording, Runaway
+from bothends.explorer.world.queues import as_arguments, stand_in_for_queues
+from bothends.explorer.world.recorder import Recording
 from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
 
 __all__ = ["ask_platform", "standing_in"]
-
-_RETRIES_MAX = 20
-_SOON_S = 60.0
-"""Seconds of a task's ``countdown`` within which it may start before a slow commit."""
 
 
 def ask_platform() -> None:
@@ -38,8 +32,7 @@ def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
     with replacing() as put:
         answer_smtp(put)
         put(platform, "_syscmd_file", lambda target, default="": default)  # ``architecture`` does without the program ``file``
-        if "celery" in sys.modules:
-            _celery(put, recording)
+        stand_in_for_queues(put, recording)
         if "faststream" in sys.modules:
             _faststream(put)
         if "django.conf" in sys.modules and sys.modules["django.conf"].settings.configured:
@@ -48,70 +41,11 @@ def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
         yield
 
 
-def _shown(values: Mapping[Any, Any]) -> tuple[tuple[str, str], ...]:
-    return tuple((str(name), repr(value)) for name, value in values.items())
-
-
-def _celery(put: Put, recording: Callable[[], Recording]) -> None:
-    from celery import Celery
-    from celery.app.task import Task
-    from celery.backends.cache import CacheBackend
-    from celery.exceptions import Retry
-    from celery.result import EagerResult
-
-    apply = Task.apply
-
-    def queue(name: str, task: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
-        def run() -> None:
-            try:
-                apply(task, args, kwargs, throw=True)
-            except Retry:
-                if recording().is_beside:  # it waits for the commit by itself
-                    recording().give_up()
-
-        names = getattr(getattr(getattr(task, "__wrapped__", None), "__code__", None), "co_varnames", ())
-        names = [one for one in names if one != "self"]
-        shown = _shown({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
-        shown += _shown({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
-        is_soon = task is not None and not options.get("eta") and (options.get("countdown") or 0) < _SOON_S
-        make_call(
-            OutsideCall(
-                f"{name.rpartition('.')[2]}.delay",
-                None,
-                shown,
-                False,
-                effect=Effect.ONCE,
-                role=Role.TASK if is_soon or not task else None,
-                task=run if is_soon else None,
-            )
-        )
-        return EagerResult(
-            options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
-        )
-
-    def applying(task: Any, *arguments: Any, **options: Any) -> Any:
-        if options.get("retries", 0) > _RETRIES_MAX:
-            raise Runaway(f"{task.name} has retried {_RETRIES_MAX} times, and is still not done")
-        if options.get("retries"):
-            recording().note("retries", "the task is retried")
-            time.sleep(options.get("countdown") or 0)
-        return apply(task, *arguments, **options)
-
-    put(Task, "apply", applying)
-    put(Task, "apply_async", lambda task, args=None, kwargs=None, *_, **options: queue(task.name, task, args, kwargs, options))
-    put(
-        Celery,
-        "send_task",
-        lambda app, name, args=None, kwargs=None, **options: queue(name, app.tasks.get(name), args, kwargs, options),
-    )
-    put(Celery, "backend", property(functools.cache(lambda app: CacheBackend(app=app, backend="memory"))))
-
-
 def _faststream(put: Put) -> None:
     async def publish(_: Any, command: Any, **options: Any) -> None:
         for body in command.batch_bodies:
             fields = body.model_dump() if hasattr(body, "model_dump") else body
-            shown = _shown(fields if isinstance(fields, Mapping) else {"body": fields})
+            shown = as_arguments(fields if isinstance(fields, Mapping) else {"body": fields})
             make_call(OutsideCall(f"publish to {command.destination}", None, shown, False, effect=Effect.ONCE))
 
     for module, name in (("broker.pub_base", "BrokerPublishMixin"), ("endpoint.publisher.usecase", "PublisherUsecase")):
@@ -143,7 +77,7 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
                 OutsideCall(
                     f"{cache._name}.{verb}",
                     None,
-                    _shown(values),
+                    as_arguments(values),
                     verb == "get",
                     effect=Effect.NONE if is_marker else effect,
                     target=f"{cache._name} {key}" if effect is Effect.LAST else "",

@@ -1,0 +1,154 @@
+"""Stands in for task queues: a task that the code queues is noted as a call, and is not sent.
+
+Queues share no interface, so each is replaced at the one method through which all of its tasks leave.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import inspect
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from importlib import import_module
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from bothends.explorer.world.recorder import Recording, Runaway
+from bothends.testing.patches import Put
+from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
+
+__all__ = ["as_arguments", "stand_in_for_queues"]
+
+_RETRIES_MAX = 20
+_SOON_S = 60.0
+"""Seconds of a task's delay within which it may start before a slow commit."""
+_Shown = tuple[tuple[str, str], ...]
+
+
+def stand_in_for_queues(put: Put, recording: Callable[[], Recording]) -> None:
+    """Only touches the libraries that have been imported."""
+    if "celery" in sys.modules:
+        _celery(put, recording)
+    if "huey.api" in sys.modules:
+        _huey(put, recording)
+    if "rq.queue" in sys.modules:
+        _rq(put)
+    if "dramatiq.broker" in sys.modules:
+        _dramatiq(put)
+
+
+def as_arguments(values: Mapping[Any, Any]) -> _Shown:
+    return tuple((str(name), repr(value)) for name, value in values.items())
+
+
+def _by_name(function: object, args: Sequence[object] | None, kwargs: Mapping[str, object] | None) -> _Shown:
+    names = [one for one in getattr(getattr(function, "__code__", None), "co_varnames", ()) if one != "self"]
+    return as_arguments({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
+
+
+def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, *, is_soon: bool) -> None:
+    """``run`` runs the task, to see whether it may start before the commit."""
+    role = Role.TASK if is_soon else None
+    call = f"{name.rpartition('.')[2]}.delay"
+    make_call(OutsideCall(call, None, arguments, False, effect=Effect.ONCE, role=role, task=run if is_soon else None))
+
+
+def _celery(put: Put, recording: Callable[[], Recording]) -> None:
+    from celery import Celery
+    from celery.app.task import Task
+    from celery.backends.cache import CacheBackend
+    from celery.exceptions import Retry
+    from celery.result import EagerResult
+
+    apply = Task.apply
+
+    def queue(name: str, task: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
+        def run() -> None:
+            try:
+                apply(task, args, kwargs, throw=True)
+            except Retry:
+                if recording().is_beside:  # it waits for the commit by itself
+                    recording().give_up()
+
+        shown = _by_name(getattr(task, "__wrapped__", None), args, kwargs)
+        shown += as_arguments({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
+        is_soon = not options.get("eta") and (options.get("countdown") or 0) < _SOON_S
+        _queue(name, shown, run if task is not None else None, is_soon=is_soon or task is None)
+        return EagerResult(
+            options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
+        )
+
+    def applying(task: Any, *arguments: Any, **options: Any) -> Any:
+        if options.get("retries", 0) > _RETRIES_MAX:
+            raise Runaway(f"{task.name} has retried {_RETRIES_MAX} times, and is still not done")
+        if options.get("retries"):
+            recording().note("retries", "the task is retried")
+            time.sleep(options.get("countdown") or 0)
+        return apply(task, *arguments, **options)
+
+    put(Task, "apply", applying)
+    put(Task, "apply_async", lambda task, args=None, kwargs=None, *_, **options: queue(task.name, task, args, kwargs, options))
+    put(
+        Celery,
+        "send_task",
+        lambda app, name, args=None, kwargs=None, **options: queue(name, app.tasks.get(name), args, kwargs, options),
+    )
+    put(Celery, "backend", property(functools.cache(lambda app: CacheBackend(app=app, backend="memory"))))
+
+
+def _huey(put: Put, recording: Callable[[], Recording]) -> None:
+    """Its storage, which has the locks and results, is empty at the start of a run."""
+    api = import_module("huey.api")
+    in_memory = import_module("huey.storage").MemoryStorage
+    plain = api.Huey.enqueue
+    storages: WeakKeyDictionary[Recording, dict[str, object]] = WeakKeyDictionary()
+
+    def storage_of(huey: Any) -> object:
+        return storages.setdefault(recording(), {}).setdefault(
+            huey.name, in_memory(huey.name)
+        )
+
+    def enqueue(huey: Any, task: Any) -> object:
+        if huey.immediate or not isinstance(task, api.Task):  # a group comes here again with each of its tasks
+            return plain(huey, task)
+        function = inspect.getclosurevars(type(task).execute).nonlocals.get("func", task.execute)
+        _queue(task.name, _by_name(inspect.unwrap(function), task.args, task.kwargs), task.execute, is_soon=not task.eta)
+        return api.Result(huey, task) if huey.results else None
+
+    put(api.Huey, "storage", property(storage_of, lambda huey, storage: vars(huey).update(storage=storage)))
+    put(api.Huey, "enqueue", enqueue)
+
+
+def _rq(put: Put) -> None:
+    def noting(plain: Any, *, is_soon: bool) -> Callable[..., object]:
+        def enqueue(queue: Any, job: Any, *more: object, **options: object) -> object:
+            if not queue.is_async:
+                return plain(queue, job, *more, **options)
+            shown = _by_name(None, job.args, job.kwargs)
+            _queue(job.func_name, shown, lambda: job.func(*job.args, **job.kwargs), is_soon=is_soon)
+            return job
+
+        return enqueue
+
+    kind = sys.modules["rq.queue"].Queue
+    put(kind, "enqueue_job", noting(kind.enqueue_job, is_soon=True))
+    put(kind, "schedule_job", noting(kind.schedule_job, is_soon=False))
+
+
+def _dramatiq(put: Put) -> None:
+    def enqueue(broker: Any, message: Any, *, delay: int | None = None) -> object:
+        function = getattr(broker.actors.get(message.actor_name), "fn", None)
+        run = function and functools.partial(function, *message.args, **message.kwargs)
+        _queue(message.actor_name, _by_name(function, message.args, message.kwargs), run, is_soon=(delay or 0) < _SOON_S * 1000)
+        return message
+
+    for kind in _subclasses(sys.modules["dramatiq.broker"].Broker):
+        put(kind, "enqueue", enqueue)
+
+
+def _subclasses(kind: type[object]) -> Iterator[type[object]]:
+    for one in kind.__subclasses__():
+        yield one
+        yield from _subclasses(one)
