@@ -7,7 +7,6 @@ gets the handles of ``curl.py``.
 
 from __future__ import annotations
 
-import http.client
 import io
 import json
 import os
