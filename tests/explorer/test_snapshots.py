@@ -107,7 +107,7 @@ def test_a_large_table_is_refused():
         source.executemany("insert into large values (?)", [(n,) for n in range(10_000)])
         read_sqlite(source)
         source.execute("insert into large values (0)")
-        with pytest.raises(ConfigError, match="large has more than 10,000 rows; give the code"):
+        with pytest.raises(ConfigError, match="large has more than 10,000 rows"):
             read_sqlite(source)
 
 

@@ -100,6 +100,7 @@ def check(
     from bothends.config.resolving import app_name
     from bothends.explorer.check_targets import Names
     from bothends.explorer.findings.reports import as_text
+    from bothends.explorer.progress import shown_on
     from bothends.explorer.world.interrupts import ending_at_once
 
     name = app_name(app or app_option)
@@ -123,7 +124,7 @@ def check(
     reports: list[Report] = []
     with ending_at_once(_abandon):
         for one in checks:
-            with contextlib.redirect_stdout(_Nowhere()):
+            with contextlib.redirect_stdout(_Nowhere()), shown_on(sys.stderr, name):
                 reports.append(one())
             if not json:
                 output.say(as_text(reports[-1]))

@@ -13,8 +13,10 @@ from typing import Any, Literal, cast
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ExploredDatabase, own_url
+from bothends.explorer.databases.snapshots import TooManyRows
 from bothends.explorer.findings.baseline import BaselineOptions
-from bothends.explorer.findings.reports import Report
+from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.project import Project
@@ -102,33 +104,43 @@ def explore(
         raise ConfigError("repeat_is_new= is for a function, since a copy of a message is never a new one; leave it out")
     options = BaselineOptions.read(baseline, accept, prune)
     then = plain_function(then)
-    with ExitStack() as stack:
+    try:
+        with ExitStack() as stack:
 
-        def scratch_file() -> str:  # in memory, a reader would wait for a writer, unlike in a file
-            return f"sqlite:///{stack.enter_context(TemporaryDirectory(prefix='bothends-check-'))}/scratch.db"
+            def scratch_file() -> str:  # in memory, a reader would wait for a writer, unlike in a file
+                return f"sqlite:///{stack.enter_context(TemporaryDirectory(prefix='bothends-check-'))}/scratch.db"
 
-        if isinstance(service, Service) or not is_code(service):
-            services = [service] if isinstance(service, Service) else list(cast("Sequence[Service]", service))
-            simulation = _of_services(services, events, start, database, OwnCode.of(calls, loop), scratch_file)
-        elif any(one is not None for one in (start, database, calls, loop)):
-            raise ConfigError(
-                "a function starts from the database that it connects to: leave out start=, database=, calls= "
-                "and loop=, and add its rows beforehand"
-            )
-        else:
-            simulation = _of_function(service, events, modules, then, stand_ins, scratch_file)
-        simulation.invariant = invariant
-        simulation.seed = seed
-        simulation.then = then
-        simulation.stand_ins = stand_ins
-        simulation.modules = [*modules, *simulation.modules]
-        simulation.ignore = [ignore] if isinstance(ignore, str) else ignore
-        _open(simulation, stack)
-        consumers = {one.name: one for service in simulation.services for one in service.consumers.values()}
-        own_name = simulation.own.name if simulation.project and simulation.own else simulation.services[0].name
-        search = Search(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
-        report = search.report(name or own_name)
-    return options.write(report)
+            if isinstance(service, Service) or not is_code(service):
+                services = [service] if isinstance(service, Service) else list(cast("Sequence[Service]", service))
+                simulation = _of_services(services, events, start, database, OwnCode.of(calls, loop), scratch_file)
+            elif any(one is not None for one in (start, database, calls, loop)):
+                raise ConfigError(
+                    "a function starts from the database that it connects to: leave out start=, database=, calls= "
+                    "and loop=, and add its rows beforehand"
+                )
+            else:
+                simulation = _of_function(service, events, modules, then, stand_ins, scratch_file)
+            simulation.invariant = invariant
+            simulation.seed = seed
+            simulation.then = then
+            simulation.stand_ins = stand_ins
+            simulation.modules = [*modules, *simulation.modules]
+            simulation.ignore = [ignore] if isinstance(ignore, str) else ignore
+            _open(simulation, stack)
+            consumers = {one.name: one for service in simulation.services for one in service.consumers.values()}
+            own_name = simulation.own.name if simulation.project and simulation.own else simulation.services[0].name
+            search = Search(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
+            report = search.report(name or own_name)
+        return options.write(report)
+    except TooManyRows as error:
+        reason = Finding(Cause.TOO_MANY_ROWS, "", (), None, (), (str(error),))
+        return Report(name or _name_of(service), 0, 0, 0, (), depth, seed, True, unchecked=(reason,))
+
+
+def _name_of(service: object) -> str:
+    """Returns what to call a service or a function that could not be looked at."""
+    first = service[0] if isinstance(service, Sequence) else service
+    return str(getattr(first, "__name__", None) or getattr(first, "name", type(first).__name__))
 
 
 def _open(simulation: Simulation, stack: ExitStack) -> None:

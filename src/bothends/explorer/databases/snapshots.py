@@ -10,7 +10,11 @@ from bothends.errors import ConfigError, StoreUnavailable
 from bothends.explorer.databases.saved_states import ROWS_MAX
 from bothends.stores.faults import StoreFault, fault_of
 
-__all__ = ["Snapshot", "check_size"]
+__all__ = ["Snapshot", "TooManyRows", "check_size"]
+
+
+class TooManyRows(ConfigError):
+    """A table has more than ``ROWS_MAX`` rows."""
 
 
 @dataclass(slots=True)
@@ -37,7 +41,4 @@ class Snapshot:
 
 def check_size(table: str, rows: Sized) -> None:
     if len(rows) > ROWS_MAX:
-        raise ConfigError(
-            f"the check copies and compares whole tables, and {table} has more than {ROWS_MAX:,} rows; give the code a "
-            f"database with a few sample rows"
-        )
+        raise TooManyRows(f"{table} has more than {ROWS_MAX:,} rows")

@@ -25,8 +25,7 @@ class AsgiCaller(WebCaller):
         self._lifespans: list[AsyncIterator[dict[str, Any]]] = []
         """Kept, since collecting one would run its end in the middle of a later run."""
         self.late_remedy = (
-            "do the work and commit before `return`: a background task, and a dependency's code after `yield`, run later. Or "
-            "write a row for it in the transaction, which a periodic task handles; name that task with --then"
+            "do the work and commit before `return`: a background task, and a dependency's code after `yield`, run later"
         )
 
     @property

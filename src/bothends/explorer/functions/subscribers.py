@@ -40,7 +40,7 @@ class Subscriber(Caller):
         self.late_remedy = (
             "read from a stream with a consumer group, since a channel or a list never delivers again"
             if is_fleeting
-            else "give the subscriber `ack_policy=AckPolicy.NACK_ON_ERROR`, or call `message.ack()` after the commit"
+            else "give the subscriber `ack_policy=AckPolicy.NACK_ON_ERROR`"
         ) + "; then check again that it can run twice"
         if policy == "MANUAL" and not is_fleeting and version("faststream").startswith("0.6."):
             self.notes.append(

@@ -19,8 +19,7 @@ class WsgiCaller(WebCaller):
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
         super().__init__(code, samples, app)
         self.late_remedy = (
-            "do the work and commit before `return`: what runs when the response is closed comes after the answer. Or write a "
-            "row for it in the transaction, which a periodic task handles; name that task with --then"
+            "do the work and commit before `return`: what runs when the response is closed comes after the answer"
         )
 
     @property
