@@ -45,7 +45,10 @@ def check(
     answers: Annotated[
         list[str] | None,
         typer.Option(
-            "--answer", metavar="'URL STATUS BODY'", help="What a server answers to a function. May be given more than once."
+            "--answer",
+            metavar="'URL STATUS BODY'",
+            help="What a server answers to a function, with any headers as Name:value before the body. "
+            "May be given more than once.",
         ),
     ] = None,
     then: Annotated[
@@ -60,7 +63,7 @@ def check(
         list[str] | None,
         typer.Option(
             metavar="NAME",
-            help="A table, column or call that may differ: orders.attempts, send_mail. May be given more than once.",
+            help="A table, column, call or path that may differ: orders.attempts, send_mail. May be given more than once.",
         ),
     ] = None,
     repeat_is_new: Annotated[
