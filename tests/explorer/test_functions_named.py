@@ -1,10 +1,14 @@
 """What ``bothends check`` can name: methods, commands, applications and tasks, with rows as arguments."""
 
+import email
 import sqlite3
 from contextlib import closing
+from types import ModuleType
 
 import pytest
 
+from bothends import ConfigError
+from bothends.explorer.functions.samples import parsed
 from tests.explorer.test_functions import SETTINGS
 
 SQL = """
@@ -117,13 +121,8 @@ def test_a_wrapper_whose_function_never_runs_gets_no_verdict(shop):
 
 @pytest.mark.parametrize("text", ["anna", "email", "id", "2024-10-15", "Decimal('5'), 1/2", "a@shop.example", "Order(7)"])
 def test_text_without_quotes_is_no_expression(text):
-    from types import ModuleType
-
-    from bothends import ConfigError
-    from bothends.explorer.functions.samples import parsed
-
     module = ModuleType("app")
-    module.email = __import__("email")
+    module.email = email
     with pytest.raises(ConfigError, match="put text in quotes"):
         parsed(text, None, module)
 

@@ -44,7 +44,8 @@ def as_arguments(values: Mapping[Any, Any]) -> _Shown:
 
 
 def _by_name(function: object, args: Sequence[object] | None, kwargs: Mapping[str, object] | None) -> _Shown:
-    names = [one for one in getattr(getattr(function, "__code__", None), "co_varnames", ()) if one != "self"]
+    code = getattr(inspect.unwrap(function), "__code__", None) if callable(function) else None
+    names = [one for one in getattr(code, "co_varnames", ()) if one != "self"]
     return as_arguments({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
 
 
@@ -106,15 +107,13 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
     storages: WeakKeyDictionary[Recording, dict[str, object]] = WeakKeyDictionary()
 
     def storage_of(huey: Any) -> object:
-        return storages.setdefault(recording(), {}).setdefault(
-            huey.name, in_memory(huey.name)
-        )
+        return storages.setdefault(recording(), {}).setdefault(huey.name, in_memory(huey.name))
 
     def enqueue(huey: Any, task: Any) -> object:
         if huey.immediate or not isinstance(task, api.Task):  # a group comes here again with each of its tasks
             return plain(huey, task)
         function = inspect.getclosurevars(type(task).execute).nonlocals.get("func", task.execute)
-        _queue(task.name, _by_name(inspect.unwrap(function), task.args, task.kwargs), task.execute, is_soon=not task.eta)
+        _queue(task.name, _by_name(function, task.args, task.kwargs), task.execute, is_soon=not task.eta)
         return api.Result(huey, task) if huey.results else None
 
     put(api.Huey, "storage", property(storage_of, lambda huey, storage: vars(huey).update(storage=storage)))
