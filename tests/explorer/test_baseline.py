@@ -120,6 +120,12 @@ def test_a_harmless_story_does_not_take_the_place_of_a_lost_change():
     assert harms(report)[0] == "items lost by a crash"
 
 
+def test_a_log_row_does_not_decide_the_cause_of_a_lost_mail():
+    first, second = check([LOG], welcome_once).findings
+    assert (first.cause, first.harms[0]) == (Cause.MARKED_EARLY, "call outside.mail lost by a crash")
+    assert second.harms == ("deliveries doubled by a repeat",)
+
+
 def test_two_harms_with_one_cause_have_a_story_each():
     def quietly(statement):
         with contextlib.suppress(sqlite3.Error):

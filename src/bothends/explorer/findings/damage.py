@@ -24,7 +24,7 @@ from bothends.explorer.world.boundaries import Fault, Kind, Plan
 from bothends.explorer.world.meetings import COPY, Meeting
 from bothends.explorer.world.recorder import Recording
 
-__all__ = ["Assessor", "Damage", "Repeat"]
+__all__ = ["Assessor", "Damage", "Repeat", "narrowed"]
 
 _BY_FAULT = {
     Fault.CRASH_BEFORE: By.CRASH,
@@ -87,16 +87,16 @@ class Assessor:
         if ending.runaway is None and further != effects and is_in_a_row:
             whole = [self._undone(evidence, one, further, by) for one in repeats if one.ending.runaway is None]
             undone = min(whole, key=lambda damage: sum(len(harm.tables) for harm in damage.harms), default=None)
-        if undone is not None:
-            effects -= {effect for effect in further if _is_of_the_retry(effect, undone.evidence.verdict)}
-        harms = {repeated.get(effect) or effect._replace(by=by) for effect in effects}
-        yield Damage(evidence, harms)
+        lacking = Verdict() if undone is None else undone.evidence.verdict
+        harms = {effect._replace(by=by) for effect in further if not _is_of_the_retry(effect, lacking)}
+        harms = harms or {repeated[effect] for effect in effects - further}  # else the repeat has its own runs and story
+        yield Damage(narrowed(evidence, harms), harms)
         if undone is not None:
             yield undone
         elif ending.runaway is not None:
             behind = {one._replace(by=by) for one in self._lost_when_stuck(ending) if one not in repeated}
             differences = evidence.masks.differences(evidence.undisturbed.saved_state, ending.saved_state)
-            yield Damage(replace(evidence, verdict=Verdict(tuple(differences))), behind, follows=harms)
+            yield Damage(narrowed(replace(evidence, verdict=Verdict(tuple(differences))), behind), behind, follows=harms)
 
     def of_meeting(self, evidence: Evidence, follows: Set[Harm] = frozenset()) -> Damage:
         by = _blame(evidence)
@@ -171,6 +171,13 @@ class Assessor:
         elif effects:  # the second call may write a time or a random value where the first does not
             masks = self.masks_for(plan, ending)
         return Repeat(ending, masks, {effect._replace(by=By.REPEAT) for effect in effects})
+
+
+def narrowed(evidence: Evidence, harms: Set[Harm]) -> Evidence:
+    """Leaves out the differences of other harms, so that they decide neither the cause nor the line."""
+    tables = {table for harm in harms for table in harm.tables}
+    verdict = evidence.verdict.only(lambda difference: difference.table in tables)
+    return replace(evidence, verdict=replace(verdict, deadlock=verdict.deadlock and WORK in tables))
 
 
 def _is_of_the_retry(effect: Harm, lacking: Verdict) -> bool:

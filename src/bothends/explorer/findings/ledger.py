@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 
 from bothends.explorer.findings.baseline import Baseline
 from bothends.explorer.findings.causes import Cause, Evidence, cause_of
-from bothends.explorer.findings.damage import Damage
+from bothends.explorer.findings.damage import Damage, narrowed
 from bothends.explorer.findings.found import OF_CALLS, Found
-from bothends.explorer.findings.harms import WORK, By, Harm, How
+from bothends.explorer.findings.harms import By, Harm, How
 from bothends.explorer.findings.own_causes import own_cause_of
 from bothends.explorer.findings.reports import UNCHECKED, Finding
 from bothends.explorer.loops.code import OwnCode
@@ -71,8 +71,8 @@ class Ledger:
         harms = {harm for harm in harms if not self.baseline.accept(consumer, harm)}
         if not harms:
             return False
-        if harms != damage.harms or evidence.ending.runaway is not None:
-            evidence = _narrowed(evidence, harms)
+        if harms != damage.harms:
+            evidence = narrowed(evidence, harms)
         cause = damage.cause or self._cause_of(evidence)
         is_minor = all(harm.by.is_compound for harm in harms) or self._is_explained(evidence)
         shows = frozenset(harm.effect for harm in harms)
@@ -136,13 +136,6 @@ class Ledger:
                     break
             else:
                 told.append(_Told(finding, {harm}, harms={harm}))
-
-
-def _narrowed(evidence: Evidence, harms: Set[Harm]) -> Evidence:
-    """Leaves out the differences that are accepted, so that they decide neither the cause nor the line."""
-    tables = {table for harm in harms for table in harm.tables}
-    verdict = evidence.verdict.only(lambda difference: difference.table in tables)
-    return replace(evidence, verdict=replace(verdict, deadlock=verdict.deadlock and WORK in tables))
 
 
 def _by_rank(harms: Iterable[Harm]) -> list[Harm]:
