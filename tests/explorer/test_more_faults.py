@@ -206,7 +206,7 @@ def test_no_findings_says_what_was_not_tried():
     service.job("close", every=timedelta(days=1))(by_the_plan)
     report = explore(service, [ONE, TWO], start=tables(STOCK))
     assert report.ok
-    assert str(report).splitlines()[-1] == (
+    assert str(report).splitlines()[-2] == (
         "  not tried: handlers that got no message (planted.cancelled at shop.stock); jobs that the case does not return "
         "(shop.close); races between transactions, which SQLite runs one at a time (use --database with PostgreSQL); two "
         "faults in one run (--depth 2); whether the undisturbed result is right (invariant=); other data"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from bothends.cli import output
+from bothends.cli import main, output
 from bothends.cli.options import AppArgument, AppOption, Json
 
 if TYPE_CHECKING:
@@ -102,12 +102,15 @@ def check(
     """
     from bothends.config.resolving import app_name
     from bothends.explorer.check_targets import Names
+    from bothends.explorer.databases import abandon_scratch
     from bothends.explorer.findings.reports import as_text
     from bothends.explorer.progress import shown_on
     from bothends.explorer.world.interrupts import ending_at_once
+    from bothends.testing.kernel.guard import KERNEL
 
     name = app_name(app or app_option)
     options: dict[str, Any] = {"depth": depth, "budget": budget, "seed": seed, "ignore": ignore or []}
+    options["rehearse"] = not _owns_process()
     options |= {"baseline": baseline, "accept": accept or [], "prune": prune}
     names = Names()
     if (named := names.code(name)) is None:
@@ -125,7 +128,9 @@ def check(
         caller = names.caller(named, calls or [], user, within)
         checks = [_of_function(caller, answers or [], names.afterwards(then, caller) if then else None, options)]
     reports: list[Report] = []
-    with ending_at_once(_abandon):
+    if not options["rehearse"]:
+        KERNEL.start()
+    with ending_at_once(abandon_scratch):
         for one in checks:
             with contextlib.redirect_stdout(_Nowhere()), shown_on(sys.stderr, name):
                 reports.append(one())
@@ -135,6 +140,11 @@ def check(
         output.say("If a harm is intended, see --repeat-is-new, or accept it: --baseline FILE --accept 'HARM: REASON'")
     _write(name, reports, junit, html, json)
     raise typer.Exit(_exit_status(reports))
+
+
+def _owns_process() -> bool:
+    """Returns whether the process was started for this command, and not by a program that goes on, such as a test."""
+    return getattr(sys.modules["__main__"], "main", None) is main or sys.argv[1:3] == ["bothends", "check"]  # manage.py
 
 
 def _exit_status(reports: Sequence[Report]) -> int:
@@ -164,13 +174,6 @@ def _of_function(
 class _Nowhere(io.TextIOBase):
     def write(self, text: str, /) -> int:
         return len(text)
-
-
-def _abandon() -> None:
-    """Drops the scratch databases that exist."""
-    scratch = sys.modules.get("bothends.explorer.databases.postgresql.scratch")
-    if scratch is not None:
-        scratch.abandon_all()
 
 
 def _chosen(found: Sequence[Case], names: Sequence[str]) -> list[Case]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import importlib
 import os
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from tempfile import TemporaryDirectory
 from time import time
@@ -21,6 +21,7 @@ from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.project import Project
 from bothends.explorer.loops.code import OwnCode
+from bothends.explorer.rehearsal import Rehearsal, RehearsalRefused
 from bothends.explorer.search import Search
 from bothends.explorer.simulations import Simulation
 from bothends.explorer.world.frameworks import framework_of
@@ -55,6 +56,7 @@ def explore(
     baseline: str | os.PathLike[str] | None = None,
     accept: Sequence[str] = (),
     prune: bool = False,
+    rehearse: bool = False,
 ) -> Report:
     """Explores the handlers of ``service`` (or of several on one database) with ``events``, in this order of publication.
 
@@ -95,6 +97,9 @@ def explore(
     Connections that the user's code opens with psycopg lead there too. Use ``sqlite:///path`` for code that opens its own
     connections; the content of that file is overwritten.
 
+    ``rehearse`` first does the same runs in a forked process, where Linux itself refuses what any library sends or writes. If
+    it refuses something, the code does not run in this process. It doubles the time.
+
     Raises ConfigError for services that cannot be explored and for a wrong baseline, StoreUnavailable, and the errors of
     ``start``.
     """
@@ -104,6 +109,7 @@ def explore(
         raise ConfigError("repeat_is_new= is for a function, since a copy of a message is never a new one; leave it out")
     options = BaselineOptions.read(baseline, accept, prune)
     then = plain_function(then)
+    rehearsal = Rehearsal(is_wanted=rehearse)
     try:
         with ExitStack() as stack:
 
@@ -119,22 +125,20 @@ def explore(
                     "and loop=, and add its rows beforehand"
                 )
             else:
-                simulation = _of_function(service, events, modules, then, stand_ins, scratch_file)
+                simulation = _of_function(service, events, modules, then, stand_ins, scratch_file, rehearsal)
             simulation.invariant = invariant
             simulation.seed = seed
             simulation.then = then
             simulation.stand_ins = stand_ins
             simulation.modules = [*modules, *simulation.modules]
             simulation.ignore = [ignore] if isinstance(ignore, str) else ignore
-            _open(simulation, stack)
-            consumers = {one.name: one for service in simulation.services for one in service.consumers.values()}
-            own_name = simulation.own.name if simulation.project and simulation.own else simulation.services[0].name
-            search = Search(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
-            report = search.report(name or own_name)
-        return options.write(report)
+            report = rehearsal.before(lambda: _search(simulation, name, depth, budget, options, repeat_is_new))
+        return options.write(rehearsal.with_guard(report))
+    except RehearsalRefused:
+        return rehearsal.report_of_refusals(name or _name_of(service), depth, seed)
     except TooManyRows as error:
         reason = Finding(Cause.TOO_MANY_ROWS, "", (), None, (), (str(error),))
-        return Report(name or _name_of(service), 0, 0, 0, (), depth, seed, True, unchecked=(reason,))
+        return rehearsal.with_guard(Report(name or _name_of(service), 0, 0, 0, (), depth, seed, True, unchecked=(reason,)))
 
 
 def _name_of(service: object) -> str:
@@ -143,11 +147,29 @@ def _name_of(service: object) -> str:
     return str(getattr(first, "__name__", None) or getattr(first, "name", type(first).__name__))
 
 
-def _open(simulation: Simulation, stack: ExitStack) -> None:
-    for service in simulation.services:
-        stack.enter_context(service.outbox.kept())
-        stack.enter_context(asking_through(service, RefusingCaller()))
-    stack.enter_context(simulation.opened())
+def _search(
+    simulation: Simulation, name: str | None, depth: int, budget: int, options: BaselineOptions, repeat_is_new: bool
+) -> Report:
+    with _opened(simulation):
+        consumers = {one.name: one for service in simulation.services for one in service.consumers.values()}
+        own_name = simulation.own.name if simulation.project and simulation.own else simulation.services[0].name
+        search = Search(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
+        return search.report(name or own_name)
+
+
+def _scout(simulation: Simulation) -> None:
+    with _opened(simulation):
+        simulation.run({})
+
+
+@contextmanager
+def _opened(simulation: Simulation) -> Iterator[None]:
+    with ExitStack() as stack:
+        for service in simulation.services:
+            stack.enter_context(service.outbox.kept())
+            stack.enter_context(asking_through(service, RefusingCaller()))
+        stack.enter_context(simulation.opened())
+        yield
 
 
 def _of_services(
@@ -191,6 +213,7 @@ def _of_function(
     then: Callable[[], object] | None,
     stand_ins: Sequence[object],
     scratch_file: Callable[[], str],
+    rehearsal: Rehearsal,
 ) -> Simulation:
     """Finds out which database the function uses, by a first run that ends where it connects."""
     caller = caller_of(function, calls)
@@ -208,8 +231,6 @@ def _of_function(
         start_s=time(),
     )
     project.scene = scout
-    with ExitStack() as stack:
-        _open(scout, stack)
-        scout.run({})
+    rehearsal.before(lambda: _scout(scout))
     project.scene = simulation = replace(scout, url=project.read_database() or scratch_file(), modules=project.module_names())
     return simulation

@@ -46,7 +46,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "explore(depth=1, budget=2000, seed=0, baseline=None, repeat_is_new=False): how survives_every_crash explores",
+        "explore(depth=1, budget=2000, seed=0, baseline=None, repeat_is_new=False, rehearse=True): "
+        "how survives_every_crash explores",
     )
 
 
@@ -58,7 +59,7 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
 
     It takes the arguments of ``bothends.explorer.explore``, by default with the marker's options, and returns the report.
     Without ``database=`` it explores a service on SQLite in memory, even if the environment names another database. A
-    function starts from a copy of what the test's fixtures have put into its database.
+    function starts from a copy of what the test's fixtures have put into its database. ``rehearse`` is on by default.
 
     A ``baseline`` in the marker of a module or a class holds for all of its tests, and a relative path starts at pytest's
     root directory. The options ``--bothends-accept`` and ``--bothends-prune`` change the file.
@@ -73,7 +74,7 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
         from bothends.explorer.functions.callers import is_code
 
         usual: dict[str, Any] = {"modules": [request.module.__name__]} if is_code(service) else {"database": "sqlite://"}
-        options = {"name": request.node.name, **usual, **marked, **options}
+        options = {"name": request.node.name, "rehearse": True, **usual, **marked, **options}
         report = explore(service, events, **options | _baseline_options(request.config, options))
         request.node.user_properties.extend((_STALE, harm) for entry in report.stale for harm in entry.harms)
         if report.unchecked and not report.findings:

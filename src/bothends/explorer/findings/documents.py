@@ -38,6 +38,8 @@ def _report(report: Report) -> dict[str, Any]:
         "depth": report.depth,
         "seed": report.seed,
         "complete": report.complete,
+        "guard": report.guard,
+        "guard_reason": report.guard_reason,
         "notes": list(report.notes),
         "not_tried": list(report.not_tried),
         "findings": [_finding(finding) for finding in report.findings],

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from bothends.explorer.findings.reports import Finding, Report, baseline_lines, reference_of, summary
+from bothends.explorer.findings.reports import Finding, Report, baseline_lines, guard_line, reference_of, summary
 from bothends.explorer.findings.stories import Line, relative
 
 __all__ = ["as_page", "as_svg"]
@@ -49,7 +49,7 @@ def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
     yield f"<h1>What can go wrong in <code>{escape(name)}</code></h1>"
     for report in reports:
         yield f'<h2 class="{"good" if report.ok else "bad" if report.findings else "unchecked"}">{escape(summary(report))}</h2>'
-        for note in (*report.notes, *baseline_lines(report)):
+        for note in (*report.notes, *baseline_lines(report), guard_line(report)):
             yield f'<p class="quiet">{_prose(note)}</p>'
         if report.ok:
             yield f'<p class="quiet">not tried: {_prose("; ".join(report.not_tried))}</p>'

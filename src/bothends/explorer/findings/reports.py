@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Literal
 
 from bothends.explorer.findings.baseline_file import Entry
 from bothends.explorer.findings.causes import Cause
@@ -12,7 +13,7 @@ from bothends.explorer.world.boundaries import Boundary, Fault
 from bothends.telemetry.logs import one_line
 from bothends.testing.guard import Where
 
-__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "baseline_lines", "reference_of", "summary", "total"]
+__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "guard_line", "baseline_lines", "reference_of", "summary", "total"]
 
 UNCHECKED = frozenset({Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE, Cause.TOO_MANY_ROWS})
 """The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
@@ -86,6 +87,10 @@ class Report:
     """The entries of the baseline, with those of their ``harms`` that have occurred. They are no findings."""
     stale: tuple[Entry, ...] = ()
     """The entries of the baseline, with those of their ``harms`` that no longer occur."""
+    guard: Literal["kernel", "python"] = "python"
+    """What has kept the code from real systems. The kernel sees every library, Python's guard only those that it knows."""
+    guard_reason: str = ""
+    """Why the kernel's guard was not in force."""
 
     @property
     def ok(self) -> bool:
@@ -100,7 +105,14 @@ class Report:
 
 
 def as_text(report: Report) -> str:
-    return "\n".join(_lines(report))
+    return "\n".join([*_lines(report), f"  {guard_line(report)}" if report.ok else f"\n{guard_line(report)}"])
+
+
+def guard_line(report: Report) -> str:
+    if report.guard == "kernel":
+        return "guard: the kernel"
+    why = f" ({report.guard_reason})" if report.guard_reason else ""
+    return f"guard: Python only, so a library in C may have reached real systems{why}"
 
 
 def summary(report: Report) -> str:

@@ -1,0 +1,235 @@
+"""Does an exploration's work in a forked process under the kernel's guard, before the caller's process does the same.
+
+That guard cannot be removed, so it must not be put on a process that goes on, such as pytest's. And tests look at their mocks
+and coverage afterwards, so their code must run in their process too. Runs repeat exactly: if the kernel refused nothing in the
+rehearsal, it would refuse nothing the second time.
+"""
+
+from __future__ import annotations
+
+import bdb
+import ctypes
+import gc
+import os
+import queue
+import signal
+import stat
+import sys
+import threading
+import warnings
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
+from multiprocessing.connection import Connection, Pipe
+from typing import NoReturn, TypeVar
+
+from bothends.explorer.databases import abandon_scratch
+from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.reports import Finding, Report
+from bothends.explorer.findings.stories import Line
+from bothends.explorer.world.interrupts import ending_at_once
+from bothends.testing.guard import Action, Attempt
+from bothends.testing.kernel import seccomp
+from bothends.testing.kernel.guard import KERNEL, read_refusals
+
+__all__ = ["Rehearsal", "RehearsalRefused"]
+
+T = TypeVar("T")
+
+STALL_S = 20.0
+"""Seconds without a handler's end after which a rehearsal is taken to wait for a thread that the fork has left behind."""
+_END_S = 10.0
+"""Seconds in which a rehearsal that is told to end may drop its scratch database."""
+_ATTEMPTS_MAX = 100
+_PR_SET_PDEATHSIG = 1
+
+
+class RehearsalRefused(Exception):
+    """The kernel has refused something, so the code must not run without it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    """The last message of a rehearsal."""
+
+    course: tuple[int, ...] = ()
+    failure: str = ""
+    """Why it does not show what the code would do."""
+
+
+class Rehearsal:
+    """The rehearsals of one exploration. There are none unless ``is_wanted``, or if the kernel guards this process itself."""
+
+    def __init__(self, *, is_wanted: bool) -> None:
+        self._is_wanted = is_wanted and bool(KERNEL.reason)
+        self._failure = "" if self._is_wanted else KERNEL.reason
+        self._attempts: dict[Attempt, None] = {}
+
+    def before(self, work: Callable[[], T]) -> T:
+        """Rehearses ``work``, and then does it. Raises RehearsalRefused instead."""
+        if not self._is_wanted:
+            return work()
+        rehearsed = _rehearse(work, self._attempts)
+        if self._attempts:
+            raise RehearsalRefused
+        result = work()
+        if rehearsed.failure or rehearsed.course != _course_of(result):
+            self._failure = rehearsed.failure or "the rehearsal under the kernel's guard took another course"
+        return result
+
+    def with_guard(self, report: Report) -> Report:
+        """Returns the report with the guard that was in force."""
+        return replace(report, guard="python" if self._failure else "kernel", guard_reason=self._failure)
+
+    def report_of_refusals(self, name: str, depth: int, seed: int) -> Report:
+        unchecked = tuple(map(_as_reason, self._attempts))
+        note = "the kernel refused this in a rehearsal, so nothing was explored"
+        return Report(name, 0, 0, 0, (), depth, seed, True, (note,), unchecked=unchecked, guard="kernel")
+
+
+def _as_reason(attempt: Attempt) -> Finding:
+    cause = Cause.REAL_CALL if attempt.action is Action.CALL else Cause.REAL_WRITE
+    story = (Line(attempt.consumer, attempt.text, attempt.where),)
+    return Finding(cause, attempt.consumer, (), attempt.where, story, (), advice=attempt.advice)
+
+
+def _course_of(result: object) -> tuple[int, ...]:
+    return (result.boundaries, result.runs, result.failed) if isinstance(result, Report) else ()
+
+
+# The caller's process
+
+
+def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Result:
+    """Adds what the kernel refuses to ``attempts``."""
+    try:
+        seccomp.check_platform()
+    except seccomp.Unavailable as error:
+        return _Result(failure=str(error))
+    with ExitStack() as stack:
+        pipe = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        for end in pipe:
+            stack.callback(os.close, end)
+        receiver, sender = map(stack.enter_context, Pipe(duplex=False))
+        limit_s = STALL_S if len(os.listdir("/proc/self/task")) > 1 else None
+        stack.enter_context(_keeping_offsets())
+        parent = os.getpid()
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of threads, since Python 3.12
+            child = os.fork()
+        if child == 0:
+            _be_child(work, parent, pipe, sender)
+        try:
+            sender.close()
+            result = _listen(receiver, limit_s, attempts)
+        finally:
+            _end(child, receiver)
+        attempts |= dict.fromkeys(one.as_attempt() for one in read_refusals(pipe[0]))  # of a child that has hung
+    return result
+
+
+def _listen(receiver: Connection, limit_s: float | None, attempts: dict[Attempt, None]) -> _Result:
+    try:
+        while receiver.poll(limit_s):
+            message: _Result | list[Attempt] = receiver.recv()
+            if isinstance(message, _Result):
+                receiver.poll(_END_S)  # until it has exited
+                return message
+            attempts |= dict.fromkeys(message[: _ATTEMPTS_MAX - len(attempts)])
+    except EOFError:
+        return _Result(failure="the rehearsal under the kernel's guard has crashed; some libraries do not survive a fork")
+    return _Result(
+        failure="the rehearsal under the kernel's guard waited for a thread that a fork lacks; rehearse=False skips it"
+    )
+
+
+def _end(child: int, receiver: Connection) -> None:
+    os.kill(child, signal.SIGTERM)
+    try:
+        with suppress(EOFError):
+            while receiver.poll(_END_S):
+                receiver.recv_bytes()
+    finally:
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)
+
+
+@contextmanager
+def _keeping_offsets() -> Iterator[None]:
+    """Takes back the child's reading of open files, whose positions both processes share."""
+    offsets = {}
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with suppress(OSError):  # it is closed again
+            is_written = os.lstat(f"/proc/self/fd/{descriptor}").st_mode & stat.S_IWUSR
+            if stat.S_ISREG((status := os.fstat(descriptor)).st_mode) and not is_written:
+                offsets[descriptor] = status.st_ino, os.lseek(descriptor, 0, os.SEEK_CUR)
+    yield
+    for descriptor, (inode, offset) in offsets.items():
+        with suppress(OSError):
+            if os.fstat(descriptor).st_ino == inode:
+                os.lseek(descriptor, offset, os.SEEK_SET)
+
+
+# The child
+
+
+def _be_child(work: Callable[[], object], parent: int, pipe: tuple[int, int], sender: Connection) -> NoReturn:
+    """Exits without any clean-up, which would end the caller's connections and fixtures."""
+    try:
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+        if os.getppid() == parent:
+            _leave_terminal()
+            _reset_pools()
+            KERNEL.start(pipe, sender.send)
+            sender.send(_Result(failure=KERNEL.reason) if KERNEL.reason else _perform(work))
+            KERNEL.stop()
+    finally:
+        os._exit(0)
+
+
+def _perform(work: Callable[[], object]) -> _Result:
+    try:
+        with ending_at_once(abandon_scratch), _removing_new_folders():
+            return _Result(_course_of(work()))
+    except BaseException as error:  # the caller's process usually meets it too, and raises it
+        return _Result(failure=f"the rehearsal under the kernel's guard ended with {type(error).__name__}")
+
+
+def _leave_terminal() -> None:
+    """Leaves output, debuggers and coverage to the caller's process."""
+    nowhere = open(os.devnull, "r+")  # noqa: SIM115  (until the process exits)
+    for descriptor in range(3):
+        os.dup2(nowhere.fileno(), descriptor)
+    sys.stdout = sys.stderr = nowhere
+    sys.settrace(None)
+    threading.settrace(None)
+    sys.breakpointhook = lambda *_, **__: None
+    for owner in (bdb.Bdb, *filter(None, [sys.modules.get("pdb")])):
+        setattr(owner, "set_trace", sys.breakpointhook)  # noqa: B010
+
+
+def _reset_pools() -> None:
+    """Makes thread pools start new threads. They would count on the idle ones, which a fork leaves behind."""
+    for pool in gc.get_objects():
+        if issubclass(type(pool), ThreadPoolExecutor):
+            pool._threads = set()
+            pool._idle_semaphore = threading.Semaphore(0)
+            pool._work_queue = queue.SimpleQueue()
+
+
+@contextmanager
+def _removing_new_folders() -> Iterator[None]:
+    """A case may make folders, and must be able to make them again in the caller's process."""
+    made: list[str] = []
+
+    def hear(event: str, arguments: tuple[str, ...]) -> None:
+        if event == "os.mkdir" and not os.path.lexists(arguments[0]):
+            made.append(os.path.abspath(arguments[0]))
+
+    sys.addaudithook(hear)
+    try:
+        yield
+    finally:
+        for folder in reversed(made):
+            with suppress(OSError):  # it was refused, is gone, or has bytecode in it
+                os.rmdir(folder)
