@@ -22,7 +22,7 @@ from bothends.explorer.timers import ExploredTimers
 from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Fault
 from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
 from bothends.explorer.world.jobs import Timetable
-from bothends.explorer.world.meetings import AFTERWARDS, Handling, InOrder, Meeting
+from bothends.explorer.world.meetings import AFTERWARDS, Forgetting, Handling, InOrder, Meeting
 from bothends.explorer.world.memory import Memory
 from bothends.explorer.world.outside import OutsideWorld
 from bothends.explorer.world.recorder import Recording, Runaway
@@ -44,6 +44,8 @@ ENDLESS_DELAYS = "delayed events keep coming, and the check follows each: a hand
 DEATHS_MAX = 20
 DAY_S = 86_400.0
 _AFTERWARDS_S = 3_600.0
+_RESTART_S = 4.0
+"""Seconds until a process without leases is back. A request that is signed with its time must still be valid then."""
 
 
 class Setting(Scene, Protocol):
@@ -114,6 +116,8 @@ class Run:
         self._timetable = Timetable(jobs, recording, self._clock, self._plan_job, late_s)
         self._timers = ExploredTimers(self._database, self._clock, recording)
         recording.fire_timers = self._timers.fire_all
+        if isinstance(plan, Forgetting):
+            recording.between_attempts = simulation.memory.forget
         self._consumers = [
             consumer
             for service in simulation.services
@@ -198,7 +202,8 @@ class Run:
         recording.revive()
         is_late = self._deaths == 1 and recording.last_fault is Fault.CRASH_FOR_A_DAY
         recording.note("starts", "starts again")
-        self._clock.forward(self._database.lease_s + (DAY_S if is_late else 1.0))
+        has_leases = process == RELAY or bool(self._consumers)
+        self._clock.forward((self._database.lease_s if has_leases else _RESTART_S) + (DAY_S if is_late else 1.0))
         if self._deaths == 1 and recording.last_fault is Fault.CRASH_MEETS:
             assert isinstance(recording.plan, Meeting)
             self._order.append(recording.plan.other)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer import progress
-from bothends.explorer.databases.saved_states import ERRORS, Masks, masks_of
+from bothends.explorer.databases.saved_states import ERRORS, Masks, SavedState, masks_of
 from bothends.explorer.fault_order import Candidate, pairs, singles
 from bothends.explorer.findings.baseline import Baseline
 from bothends.explorer.findings.calls import effect_of, is_effect
@@ -23,6 +23,7 @@ from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
 from bothends.explorer.findings.traits import Trait, traits_of_simulation
+from bothends.explorer.findings.trials import Trials
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
 from bothends.explorer.findings.verdict import Verdict, judge, processed, wrongly_accepted
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, Ending, Simulation
@@ -51,6 +52,7 @@ class Search:
     complete: bool = True
     undisturbed: Ending = field(init=False)
     references: References = field(init=False)
+    trials: Trials = field(init=False)
     refusals: Refusals = field(init=False)
     traits: Trait = field(init=False)
     assessor: Assessor = field(init=False)
@@ -112,13 +114,17 @@ class Search:
     def _begin(self) -> None:
         """Does the undisturbed run, and one at another time, which shows the values that are not compared."""
         self.refusals = Refusals(self.simulation.guard)
-        noise, _ = self._watch({}, noise_s=ANOTHER_DAY_S)  # the first run also creates objects that exist once per process
+        noise_s = ANOTHER_DAY_S
+        noise, _ = self._watch({}, noise_s=noise_s)  # the first run also creates objects that exist once per process
         self.undisturbed, _ = self._watch({}, detailed=True)
         if _effects(noise) != _effects(self.undisturbed):  # something has expired by then
-            noise, _ = self._watch({}, noise_s=A_MOMENT_S)
+            noise_s = A_MOMENT_S
+            noise, _ = self._watch({}, noise_s=noise_s)
+        masks = self._make_masks(self.undisturbed, noise, noise_s)
+        self.trials = Trials(self.undisturbed, masks, lambda plan: self._watch(plan)[0])
         self.references = References(
             self.undisturbed,
-            masks_of(self.undisturbed.saved_state, noise.saved_state, self.simulation.start),
+            masks,
             self._run,
             has_invariant=self.simulation.invariant is not None,
             passing=frozenset(name for name, consumer in self.consumers.items() if consumer.gap == "pass"),
@@ -129,7 +135,13 @@ class Search:
     def _masks_for(self, plan: Plan, ending: Ending) -> Masks:
         """Returns the values that differ between this run and the same one a moment later."""
         noise, _ = self._watch(plan, noise_s=A_MOMENT_S)
-        return masks_of(ending.saved_state, noise.saved_state, self.simulation.start)
+        return self._make_masks(ending, noise, A_MOMENT_S)
+
+    def _make_masks(self, ending: Ending, noise: Ending, noise_s: float) -> Masks:
+        def repeat(plan: Plan) -> SavedState:
+            return self._watch(plan, noise_s=noise_s)[0].saved_state
+
+        return masks_of(ending.saved_state, noise.saved_state, self.simulation.start, repeat)
 
     def _watch(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> tuple[Ending, bool]:
         """Does a run, and returns whether it has met a refusal."""
@@ -302,7 +314,9 @@ class Search:
     def _evidence(self, plan: Plan, base: Ending, ending: Ending, verdict: Verdict, duplicate_fails: bool = False) -> Evidence:
         own = None if self.simulation.own is None else self.simulation.own.name
         remembering = {one.consumer for one in self.undisturbed.recording.occurrences if one.kind == "remembers"}
-        return Evidence(plan, base, ending, verdict, self.references.masks, self.consumers, duplicate_fails, own, remembering)
+        return Evidence(
+            plan, base, ending, verdict, self.references.masks, self.consumers, self.trials, duplicate_fails, own, remembering
+        )
 
     def _finding(self, found: Found) -> Finding | None:
         """Makes a finding. Returns None if the difference does not show again in a second run."""
@@ -319,7 +333,7 @@ class Search:
 
 
 def _steps(ending: Ending) -> list[tuple[Kind, str]]:
-    return [(b.kind, b.text) for b in ending.recording.boundaries]
+    return [(b.kind, effect_of(b)) for b in ending.recording.boundaries]
 
 
 def _effects(ending: Ending) -> list[str]:

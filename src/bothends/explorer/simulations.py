@@ -33,6 +33,7 @@ from bothends.explorer.world.invariants import Violation, violation_of
 from bothends.explorer.world.memory import Memory, modules_of
 from bothends.explorer.world.outside import OutsideWorld
 from bothends.explorer.world.recorder import Recording, Runaway
+from bothends.explorer.world.threads import scheduling
 from bothends.explorer.world.workers import is_outage
 from bothends.service import Consumer, Service
 from bothends.testing.clients import watched
@@ -138,6 +139,7 @@ class Simulation:
         simulated = installed(self.clock, self._chance, found, self.guard.is_own_thread, self._pause)
         with (
             simulated,
+            scheduling(self, found),
             _quiet(),
             watched(self.guard),
             KERNEL.beneath(self.guard),
@@ -238,7 +240,7 @@ class Simulation:
             recording.most = _STEPS_MAX
         self._chance.seed(self.seed + (1_000_003 if noise else 0))
         random.seed(self.seed + (1_000_003 if noise else 0))
-        self.clock.restart(self.start_s + (0.0 if self.jobs else noise_s))
+        self.clock.restart(self.start_s + (0.0 if self.jobs else noise_s), is_noise=noise)
         published = self._published
         if published is not None and (noise or min(plan, default=-1) < len(published.recording.boundaries)):
             published = None

@@ -147,6 +147,8 @@ class OutsideGuard:
         self.strict = strict
         self.is_disturbed = False
         """Whether the run has a fault, whose error may rightly leave jobs in a pool."""
+        self.before_end: Callable[[], None] = lambda: None
+        """Lets the explorer settle the threads that it schedules, when a handler has returned."""
         self.made: list[str] = []
         """The names that ``tempfile`` has made for handlers in folders of the user's. They are in the explorer's overlay."""
         self.attempts: dict[Attempt, None] = {}
@@ -284,11 +286,12 @@ class OutsideGuard:
     def end(self) -> None:
         """Notes that the handler has returned or failed. Records threads that it did not join and tasks that are not done,
         and ends them."""
+        self.before_end()
         _, started = self._running.pop(self._innermost())
         for one, where in started:
             if isinstance(one, threading.Thread):
                 if one not in self._joined:
-                    self.note(Action.LEFT, f"the thread {_NUMBER.sub('', one.name)}", _WAIT, where)
+                    self.note_left(one, where)
                     if self.strict and isinstance(one, threading.Timer):
                         one.cancel()
                     one.join(_JOIN_S)
@@ -298,12 +301,16 @@ class OutsideGuard:
             elif isinstance(one, Job):
                 if one.future is not None and not one.future.done():
                     if not self.is_disturbed:
-                        self.note(Action.LEFT, f"{one.name} in a thread pool", _WAIT, where)
+                        self.note_left(one, where)
                     one.end(_JOIN_S)
             elif not one.done():
                 self.note(Action.LEFT, f"the task {getattr(one.get_coro(), '__qualname__', '')}", _WAIT, where)
                 one.cancel()
         self.collect()
+
+    def note_left(self, one: threading.Thread | Job, where: Where) -> None:
+        text = f"{one.name} in a thread pool" if isinstance(one, Job) else f"the thread {_NUMBER.sub('', one.name)}"
+        self.note(Action.LEFT, text, _WAIT, where)
 
     def started(self, one: threading.Thread | asyncio.Task[Any] | Job) -> None:
         """Notes that this thread starts ``one``."""

@@ -30,6 +30,8 @@ class ExploredDatabase(Protocol):
     """The stores for relay and workers, one for each schema with the tables of bothends."""
     lease_s: float
     """Lease of keys in seconds. Long if the database's clock cannot be stopped, since it must not expire during a run."""
+    given_types: Sequence[str]
+    """Those of the events that ``publish`` has added."""
 
     @property
     def anchor(self) -> Connection:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from bothends.errors import ConfigError
 from bothends.events import describe
+from bothends.jobs import JobRun
 from bothends.service import Service
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
@@ -19,16 +21,27 @@ class Anchored:
     """A database with a connection that belongs to the explorer, and that no simulated fault hits."""
 
     _anchor: Connection
+    given_types: Sequence[str] = ()
+    """Those of the events that the case has returned."""
 
     @property
     def anchor(self) -> Connection:
         return self._anchor
 
     def publish(self, session: Any, services: Sequence[Service], events: Sequence[object]) -> None:
-        """Adds each event to the outbox of the given service, or else of the service that publishes its type."""
+        """Adds each event to the outbox of the given service, or else of the service that publishes its type.
+
+        Raises ConfigError for a ``JobRun``, which no consumer would get.
+        """
         for given in events:
             service, event = given if isinstance(given, tuple) else (_publisher_of(services, given), given)
+            if isinstance(event, JobRun):
+                raise ConfigError(
+                    "the case returns a JobRun, which names no job, so nothing would run; return the job's function instead, "
+                    "as in `return [close_day]`: the check plans its runs"
+                )
             service.outbox.add(session, event)
+            self.given_types = [*self.given_types, describe(type(event)).type]
 
     def ask(self, steps: Steps[T]) -> T:
         return run(steps, self._anchor)

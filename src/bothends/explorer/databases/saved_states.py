@@ -1,22 +1,26 @@
 """Saves the final state of a run as tables of text, and compares two of them.
 
 The users' tables, published events, outside calls, dead letters and waiting keys are all such tables. Values that differ
-between two undisturbed runs are masked. So a row with a random id counts, but its id does not.
+between two undisturbed runs are masked. So a row with a random id counts, but its id does not. Constants in such a column
+are compared all the same (``constants.py``).
 """
 
 from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import date
 from decimal import Decimal
+from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import Undecodable
+from bothends.explorer.databases.constants import MASKED, Constants, Part, with_constants
 from bothends.explorer.databases.unstable_values import Column, change, is_steady
+from bothends.explorer.world.boundaries import Plan
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
@@ -44,7 +48,6 @@ __all__ = [
 
 ROWS_MAX = 10_000
 """Largest number of rows of one table that are compared."""
-MASKED = "‹varies›"
 DEAD, WAITING, ERRORS = "dead letters", "waiting keys", "errors"
 KEY, NO_KEY = "idempotency key", "none"
 
@@ -59,8 +62,10 @@ class SavedState:
     columns: dict[str, tuple[str, ...]] = field(default_factory=dict)
     given_out: set[tuple[str, int]] = field(default_factory=set)
     """(table, column) of numbers that the database generates."""
+    rowids: set[tuple[str, int]] = field(default_factory=set)
+    """(table, column) of numbers that SQLite generates unless the code gives them."""
     refers: dict[tuple[str, int], tuple[str, int]] = field(default_factory=dict)
-    """Those of them that are foreign keys, with the column that they refer to."""
+    """Foreign keys to either of these, with the column that they refer to."""
     days: tuple[date, date] = (date.min, date.min)
     """When the run began and ended."""
 
@@ -103,42 +108,81 @@ class Masks(NamedTuple):
     steady: Sequence[tuple[str, int]]
     """The varying columns of the users' tables whose dates and lists are compared roughly."""
 
-    def apply(self, saved_state: SavedState, name: str) -> Counter[Row]:
-        masked = {column: self.known.get((table, column), frozenset()) for table, column in self.columns if table == name}
-        if not masked:
-            return Counter(saved_state.rows.get(name, ()))
-        return Counter(_mask(row, masked) for row in saved_state.rows.get(name, ()))
+    constants: Mapping[tuple[str, int], Constants]
+    """Of the varying columns of the users' tables."""
+    repeat: Callable[[Plan], SavedState] | None
+    """Does a run at another time and with other random numbers."""
 
-    def differences(self, undisturbed: SavedState, disturbed: SavedState) -> list[Difference]:
+    def apply(self, saved_state: SavedState, name: str) -> Counter[Row]:
+        return self.mask(name, saved_state.rows.get(name, ()))
+
+    def mask(self, name: str, rows: Iterable[Row], constants: Mapping[int, Set[Part]] | None = None) -> Counter[Row]:
+        masked = {column: self.known.get((table, column), frozenset()) for table, column in self.columns if table == name}
+        return Counter(_mask(row, masked, constants or {}) for row in rows) if masked else Counter(rows)
+
+    def differences(self, undisturbed: SavedState, disturbed: SavedState, plan: Plan | None = None) -> list[Difference]:
+        """Constants in varying columns are compared if ``plan``, that of the disturbed run, is given."""
+        repeat = self.repeat
+        again = None if plan is None or repeat is None else cache(lambda: repeat(plan))
         found = []
         for name in sorted(undisturbed.rows.keys() | disturbed.rows.keys()):
             if undisturbed.rows.get(name) == disturbed.rows.get(name):
                 continue
-            before = self.apply(undisturbed, name)
-            after = self.apply(disturbed, name)
-            if before != after:
-                columns = undisturbed.columns.get(name) or disturbed.columns[name]
-                missing = sorted((before - after).elements())
-                surplus = sorted((after - before).elements())
-                found.append(Difference(name, columns, tuple(missing), tuple(surplus)))
-                continue
-            for place in (place for owner, place in self.steady if owner == name):
-                if changed := change(undisturbed.column(name, place), disturbed.column(name, place)):
-                    found.append(Difference(name, (undisturbed.columns[name][place],), (changed[:1],), (changed[1:],)))
+            changes = self._compare_rows(name, undisturbed, disturbed, {}) or self._compare_roughly(
+                name, undisturbed, disturbed
+            )
+            if not changes and again is not None and (constants := self._find_constants(name, undisturbed, disturbed, again)):
+                changes = self._compare_rows(name, undisturbed, disturbed, constants)
+            found += changes
         return found
 
+    def _compare_rows(
+        self, name: str, undisturbed: SavedState, disturbed: SavedState, constants: Mapping[int, Set[Part]]
+    ) -> list[Difference]:
+        before, after = (self.mask(name, one.rows.get(name, ()), constants) for one in (undisturbed, disturbed))
+        if before == after:
+            return []
+        columns = undisturbed.columns.get(name) or disturbed.columns[name]
+        return [
+            Difference(name, columns, tuple(sorted((before - after).elements())), tuple(sorted((after - before).elements())))
+        ]
 
-def _mask(row: Row, columns: Mapping[int, Set[str]]) -> Row:
+    def _compare_roughly(self, name: str, undisturbed: SavedState, disturbed: SavedState) -> list[Difference]:
+        return [
+            Difference(name, (undisturbed.columns[name][place],), (changed[:1],), (changed[1:],))
+            for owner, place in self.steady
+            if owner == name and (changed := change(undisturbed.column(name, place), disturbed.column(name, place)))
+        ]
+
+    def _find_constants(
+        self, name: str, undisturbed: SavedState, disturbed: SavedState, again: Callable[[], SavedState]
+    ) -> dict[int, Set[Part]]:
+        def find(place: int) -> Set[Part]:
+            before, after = (_values(one, name, place) for one in (undisturbed, disturbed))
+            return self.constants[name, place].find(before, after, lambda: _values(again(), name, place))
+
+        return {place: found for owner, place in self.constants if owner == name and (found := find(place))}
+
+
+def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set[Part]]) -> Row:
     shown = list(row)
     for column, known in columns.items():
         if column < len(shown) and shown[column] not in ("None", NO_KEY) and shown[column] not in known:
-            shown[column] = MASKED
+            shown[column] = with_constants(shown[column], constants[column]) if column in constants else MASKED
     return tuple(shown)
 
 
-def masks_of(first: SavedState, second: SavedState, start: SavedState | None = None) -> Masks:
-    """Returns the columns that differ between two undisturbed runs, and those that the database counts."""
-    given_out = first.given_out | second.given_out
+def masks_of(
+    first: SavedState,
+    second: SavedState,
+    start: SavedState | None = None,
+    repeat: Callable[[Plan], SavedState] | None = None,
+) -> Masks:
+    """Returns the columns that differ between two undisturbed runs, and those that the database counts. ``repeat`` does a run
+    as that of ``second`` was done, but with faults."""
+    start = start or SavedState()
+    counted = {one for one in first.rowids if _counts_on(_values(start, *one), _values(first, *one))}
+    given_out = first.given_out | second.given_out | counted | {key for key, to in first.refers.items() if to in counted}
     varying: set[tuple[str, int]] = set()
     for name in first.rows.keys() & second.rows.keys():
         for column in range(len(first.columns[name])):
@@ -148,17 +192,20 @@ def masks_of(first: SavedState, second: SavedState, start: SavedState | None = N
                 varying.add((name, column))
     known = {}
     for place, target in first.refers.items():
-        ids = set(_values(start or SavedState(), *target))
+        ids = set(_values(start, *target))
         a = _values(first, *place)
         b = _values(second, *place)
         if all(a[id] == b[id] for id in ids):  # else chance or the clock chooses the row
             known[place] = ids
-    steady = [
-        one
-        for one in sorted(varying)
-        if not one[0].startswith(("call ", "event ")) and is_steady(first.column(*one), second.column(*one))
-    ]
-    return Masks(frozenset(varying | given_out), frozenset(varying), known, steady)
+    of_users = [one for one in sorted(varying) if not one[0].startswith(("call ", "event "))]
+    steady = [one for one in of_users if is_steady(first.column(*one), second.column(*one))]
+    constants = {one: Constants(_values(start, *one), _values(first, *one), _values(second, *one)) for one in of_users}
+    return Masks(frozenset(varying | given_out), frozenset(varying), known, steady, constants, repeat)
+
+
+def _counts_on(start: Counter[str], end: Counter[str]) -> bool:
+    """Returns whether a run has added the number after the highest one, as SQLite does."""
+    return bool(start) and str(max(map(int, start)) + 1) in end
 
 
 def _values(saved_state: SavedState, name: str, column: int) -> Counter[str]:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from datetime import date, timedelta
 from typing import NamedTuple, TypeVar
 
-__all__ = ["Column", "change", "is_steady"]
+__all__ = ["Column", "change", "date_in", "is_steady", "json_in"]
 
 T = TypeVar("T", date, int)
 _DATE = re.compile(r"(?:'|datetime\.date(?:time)?\()(\d{4})(?:-|, )(\d\d?)(?:-|, )(\d\d?)(?!\d)")
@@ -29,7 +29,7 @@ class Column(NamedTuple):
 def is_steady(first: Column, second: Column) -> bool:
     """Returns whether two undisturbed runs have dates as far ahead, and lists as long."""
     later = second.began - first.began
-    return all(abs(b - a - later) <= _CALENDAR for a, b in _pairs(_date, first, second)) and all(
+    return all(abs(b - a - later) <= _CALENDAR for a, b in _pairs(date_in, first, second)) and all(
         a == b for a, b in _pairs(_length, first, second)
     )
 
@@ -37,7 +37,7 @@ def is_steady(first: Column, second: Column) -> bool:
 def change(undisturbed: Column, disturbed: Column) -> tuple[str, str] | None:
     """Describes a value of each run, if they differ by more than the time that the runs took explains."""
     horizon = max(undisturbed.ended, disturbed.ended) + _CALENDAR
-    for a, b in _pairs(_date, undisturbed, disturbed):
+    for a, b in _pairs(date_in, undisturbed, disturbed):
         if min(a, b) > horizon and abs(b - a) > horizon - undisturbed.began:
             return str(a), str(b)
     return next(((_items(a), _items(b)) for a, b in _pairs(_length, undisturbed, disturbed) if a != b), None)
@@ -53,28 +53,40 @@ def _pairs(measure: Callable[[str], T | None], first: Column, second: Column) ->
         yield from zip(a, b, strict=True)
 
 
-def _date(text: str) -> date | None:
+def date_in(text: str) -> date | None:
+    """Returns the day of a date or a time."""
     try:
         return date(*map(int, found.groups())) if (found := _DATE.match(text)) else None
     except ValueError:  # it only looks like one
         return None
 
 
-def _length(text: str) -> int | None:
-    """Counts the items of all lists in a JSON value, which the driver may have decoded."""
+def json_in(text: str) -> object:
+    """Returns the list or object in a JSON value, which the driver may have decoded. Returns None for any other value."""
     if not text.startswith(("[", "{", "'[", "'{")):
         return None
     try:
         value = ast.literal_eval(text)
-        return _count(json.loads(value) if isinstance(value, str) else value)
+        return json.loads(value) if isinstance(value, str) else value
     except (ValueError, SyntaxError, RecursionError, MemoryError):  # it is no JSON, or nested too deeply for the parser
         return None
 
 
+def _length(text: str) -> int | None:
+    """Counts the items of all lists in a JSON value."""
+    return None if (value := json_in(text)) is None else _count(value)
+
+
 def _count(value: object) -> int:
-    if isinstance(value, dict):
-        return sum(map(_count, value.values()))
-    return len(value) + sum(map(_count, value)) if isinstance(value, list) else 0
+    count = 0
+    waiting = [value]
+    while waiting:
+        if isinstance(one := waiting.pop(), dict):
+            waiting += one.values()
+        elif isinstance(one, list):
+            count += len(one)
+            waiting += one
+    return count
 
 
 def _items(count: int) -> str:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from bothends.explorer.world.boundaries import Boundary, Kind
 from bothends.explorer.world.meetings import AFTERWARDS
 from bothends.explorer.world.recorder import Recording
-from bothends.explorer.world.statements import said, writes
-from bothends.testing.stand_ins import Role
+from bothends.explorer.world.statements import said, tables_in, writes
+from bothends.testing.stand_ins import OutsideCall, Role
 
-__all__ = ["effect_of", "is_effect", "same_keys", "too_early"]
+__all__ = ["between_commits", "effect_of", "is_effect", "same_keys", "too_early"]
 
 
 def is_effect(b: Boundary) -> bool:
@@ -42,21 +43,49 @@ def too_early(recording: Recording) -> Iterator[Boundary]:
     reader fills the cache with the old value meanwhile, and a task misses a new row. Deleting a file and then noting that is
     right, and so is a call that is made again after the commit.
     """
+    return (b for b, is_early in _judge_calls(recording) if is_early)
+
+
+def between_commits(recording: Recording) -> Iterator[Boundary]:
+    """Yields such calls if there are writes before and after them, and nothing tells which of these belong to them."""
+    return (b for b, is_early in _judge_calls(recording) if is_early is None)
+
+
+def _judge_calls(recording: Recording) -> Iterator[tuple[Boundary, bool | None]]:
     for b in recording.boundaries:
         if b.call is None or b.call.role is None or b.on_commit or b.message == AFTERWARDS:
             continue
         own = [one for one in recording.boundaries if (one.consumer, one.message) == (b.consumer, b.message)]
         before = own[: own.index(b)]
         after = own[own.index(b) + 1 :]
-        if any(one.call is not None and one.call.name == b.call.name for one in before) and b.call.role is not Role.EVICTION:
+        earlier = (one for one in before if one.call is not None and (one.call.name, one.where) == (b.call.name, b.where))
+        if b.call.role is not Role.EVICTION and any(earlier):
             continue  # the first call of a loop has been judged
-        is_early = _is_open(before) and any(map(_commits, after))
-        if b.call.role is Role.EVICTION:
-            is_early = is_early or (not any(map(_changes, before)) and any(map(_changes, after)))
-        elif b.call.role is Role.TASK and not any(map(_changes, before)):
-            is_early = any(_changes(one) and one.text.lstrip().lower().startswith("insert") for one in after)
-        if is_early and not any(one.call == b.call and not _is_open(own[: own.index(one)]) for one in after):
-            yield b
+        if not any(one.call == b.call and not _is_open(own[: own.index(one)]) for one in after):
+            yield b, (_is_open(before) and any(map(_commits, after))) or _precedes_its_write(b.call, before, after)
+
+
+def _precedes_its_write(call: OutsideCall, before: Sequence[Boundary], after: Sequence[Boundary]) -> bool | None:
+    """Returns whether the call's write comes after it, or None if that is not known. If there are writes on both sides, those
+    count whose table the call names."""
+    earlier = list(filter(_changes, before))
+    later = [b for b in after if _changes(b) and (call.role is Role.EVICTION or b.text.lstrip().lower().startswith("insert"))]
+    if call.role is Role.DELETION or not later or any(_is_named(b, call) for b in earlier):
+        return False
+    return True if not earlier or any(_is_named(b, call) for b in later) else None
+
+
+def _is_named(write: Boundary, call: OutsideCall) -> bool:
+    """Returns whether a statement has the table of a cache key (``order:7``), or of a task's parameter (``order_id``)."""
+    names = [value if call.role is Role.EVICTION else name for name, value in call.arguments]
+    tables = [_words(table) for table in tables_in(write.text)]
+    return any(words and table[-len(words) :] == words for words in map(_words, names) for table in tables)
+
+
+def _words(name: str) -> list[str]:
+    """Returns the words of a name without their plural, and without ids."""
+    words = [word for word in re.split(r"[\W_]+", name.lower()) if word.isalpha() and word not in ("id", "ids", "pk")]
+    return [re.sub(r"(ies|y|e?s|e)$", "", word) for word in words]
 
 
 def _changes(b: Boundary) -> bool:
@@ -69,5 +98,10 @@ def _commits(b: Boundary) -> bool:
 
 def _is_open(before: Sequence[Boundary]) -> bool:
     """Returns whether these steps end with a write that is not committed."""
-    last = next((b for b in reversed(before) if _changes(b) or _commits(b) or b.kind is Kind.ROLLBACK), None)
-    return last is not None and _changes(last) and not last.durable
+    writing: set[int] = set()
+    for b in before:
+        if _commits(b) or b.kind is Kind.ROLLBACK:
+            writing.discard(b.connection)
+        elif _changes(b):
+            writing.add(b.connection)
+    return bool(writing)

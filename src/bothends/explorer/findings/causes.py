@@ -8,12 +8,13 @@ from dataclasses import dataclass
 
 from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, Difference, Masks
 from bothends.explorer.files.changes import only_files_are_doubled
+from bothends.explorer.findings.attempts import Attempts, attempts_at, commits_in, subject_named, subjects_of
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
+from bothends.explorer.findings.trials import Trials
 from bothends.explorer.findings.verdict import Verdict, processed
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
 from bothends.explorer.world.meetings import Meeting
-from bothends.explorer.world.statements import tables_in, writes
 from bothends.service import Consumer
 from bothends.testing.stand_ins import Role
 
@@ -227,6 +228,7 @@ class Evidence:
     verdict: Verdict
     masks: Masks
     consumers: Mapping[str, Consumer]
+    trials: Trials
     duplicate_fails: bool = False
     """Whether the run also fails with a second copy that comes at once."""
     own: str | None = None
@@ -260,6 +262,18 @@ class Evidence:
         before = processed(self.undisturbed)
         after = processed(self.ending)
         return [pair for pair, count in before.items() if count > after.get(pair, 0)]
+
+    @property
+    def attempts(self) -> Attempts | None:
+        """Returns the attempts at a message that the consumer has run more than once."""
+        message = "" if self.struck is None else self.struck.message
+        return attempts_at(self.undisturbed.recording, self.ending.recording, self.consumer, message)
+
+    @property
+    def subjects(self) -> frozenset[str]:
+        """Returns the tables and calls that differ, as far as the code names them: a trigger's table is not among them."""
+        named = subjects_of(self.undisturbed.recording.boundaries)
+        return named & {subject_named(difference.table) for difference in self.verdict.differences}
 
     @property
     def keeps_inbox(self) -> bool:
@@ -332,28 +346,30 @@ def of_attempts(evidence: Evidence) -> Cause | None:
         if {effect_of(b) for b in rest if is_effect(b) and b.message == struck.message} - set(map(effect_of, usual)):
             return Cause.TIMEOUT_AS_FAILURE
     is_dead = any(d.table == DEAD and len(d.surplus) > len(d.missing) for d in evidence.verdict.differences)
-    if not is_dead and not (evidence.verdict.runaway and any(one.kind == "raises" for one in recording.occurrences)):
+    errors = sum(one.kind == "raises" for one in recording.occurrences)
+    has_expired = errors > _ERRORS_MAX and any(one.text.startswith("refused") for one in recording.occurrences)
+    if not (is_dead or has_expired or (evidence.verdict.runaway and errors)):
         return None
     deletes = any(b.call is not None and b.call.role is Role.DELETION for b in usual[:-1])
     return Cause.BEFORE_COMMIT if deletes else Cause.FAILS_AGAIN
 
 
+_ERRORS_MAX = 5
+"""Errors in a run after which a refusal is no longer the cause: the request has expired while it kept failing."""
 _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
 
 
 def _shares_memory(evidence: Evidence) -> bool:
-    """Returns whether memory has changed when two messages meet, and the second changes no table that the first has read."""
+    """Returns whether memory has changed when two messages meet, and the second changes nothing that the first has read or
+    committed until then."""
     recording = evidence.ending.recording
     struck = evidence.struck
     assert struck is not None
-    statements = [b for b in recording.boundaries if b.users and b.kind is Kind.SQL]
-    read = {
-        table
-        for b in statements
-        if b.number <= struck.number and b.message == struck.message and not writes(b.text)
-        for table in tables_in(b.text)
-    }
-    is_stale = any(b.beside and writes(b.text) and read & tables_in(b.text) for b in statements)
+    before = [b for b in recording.boundaries[: struck.number + 1] if b.message == struck.message]
+    known = subjects_of(b for b in before if not is_effect(b)).union(*(one.subjects for one in commits_in(before, {})))
+    changes = [b for b in recording.boundaries if b.beside and is_effect(b)]
+    has_asked = any(b.call is not None and b.call.reads for b in before) and any(b.call is not None for b in changes)
+    is_stale = has_asked or any(b.call is None and known & subjects_of([b]) for b in changes)
     return not is_stale and any(one.kind == "shares" for one in recording.occurrences)
 
 
@@ -420,19 +436,38 @@ def _of_loss(evidence: Evidence) -> Cause | None:
 def _of_repetition(evidence: Evidence) -> Cause:
     if any(_has_masked_identity(evidence.masks, d) for d in evidence.verdict.differences):
         return Cause.NEW_IDENTITY
-    boundaries = evidence.ending.recording.boundaries
-    if any(b.users and b.kind is Kind.COMMIT and b.consumer != evidence.own and not b.on_commit for b in boundaries):
-        return Cause.OTHER_TRANSACTION
     if remembers(evidence):
         return Cause.MEMORY
+    if _commits_apart(evidence):
+        return Cause.OTHER_TRANSACTION
     if evidence.repeated and not evidence.keeps_inbox:
         return Cause.NO_MARK
     return Cause.OTHER
 
 
+def _commits_apart(evidence: Evidence) -> bool:
+    """Returns whether a handler has itself committed what differs, or the mark at which its last attempt stops."""
+    subjects = evidence.subjects
+    steps = (b for b in evidence.ending.recording.boundaries if b.consumer != evidence.own)
+    own = [one for one in commits_in(steps, evidence.plan) if one.step.users and not (one.step.on_commit or one.step.call)]
+    if any(not subjects or one.subjects & subjects for one in own):
+        return True
+    attempts = evidence.attempts
+    if not own or attempts is None:
+        return False
+    return any(attempts.find_mark(b) in own for b in attempts.left_out() if subjects & subjects_of([b]))
+
+
 def remembers(evidence: Evidence) -> bool:
-    """Returns whether the consumer's handlers change the process's memory, even in the undisturbed run."""
-    return evidence.consumer in evidence.remembering
+    """Returns whether what differs depends on the process's memory: in this run, unless a crash has cleared that anyway, or in
+    one with a plain copy."""
+    if evidence.consumer not in evidence.remembering:
+        return False
+    trials = evidence.trials
+    subjects = {subject_named(one.table) for one in evidence.verdict.differences}
+    copy = trials.with_copy(evidence.consumer, "" if evidence.struck is None else evidence.struck.message)
+    has_died = any(one.kind == "dies" for one in evidence.ending.recording.occurrences)
+    return trials.depends_on_memory(copy, subjects) or (not has_died and trials.depends_on_memory(evidence.ending, subjects))
 
 
 def _has_masked_identity(masks: Masks, difference: Difference) -> bool:

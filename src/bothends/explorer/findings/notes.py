@@ -7,11 +7,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from bothends.explorer.databases import is_postgresql
 from bothends.explorer.databases.saved_states import DEAD
 from bothends.explorer.files.changes import KEEPS
+from bothends.explorer.findings.calls import between_commits
 from bothends.explorer.findings.references import References
 from bothends.explorer.simulations import Ending, Simulation
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
 from bothends.explorer.world.boundaries import Kind
-from bothends.explorer.world.meetings import AFTERWARDS
+from bothends.explorer.world.meetings import AFTERWARDS, kind_of_message
+from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
@@ -48,6 +50,7 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
         messages.setdefault(b.call, set()).update({b.message} - {AFTERWARDS})
     if shared := [b.text for b in keyed if len(messages[b.call]) > 1]:
         yield f"several messages make the same call with the same key, so it takes effect only once: {listed(shared)}"
+    yield from _idle_items(simulation, undisturbed.recording)
     for row in undisturbed.saved_state.rows.get(DEAD, ()):
         yield f"undisturbed, {row[1]} ends as a dead letter of {row[0]}: {row[2]}"
     for one in undisturbed.recording.occurrences:
@@ -55,6 +58,23 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
             yield f"undisturbed, {one.message} is {one.text}"
     if logged := [one.text for one in undisturbed.recording.occurrences if one.kind == "logs"]:
         yield f"undisturbed, the code logs an error: {listed(logged)}"
+
+
+def _idle_items(simulation: Simulation, recording: Recording) -> Iterator[str]:
+    """Names what the case has given in vain, unless that is all of it, which is a result of its own."""
+    own = simulation.own
+    if own is not None and own.is_plain:
+        working = {b.message for b in recording.boundaries if b.users and b.durable}
+        working |= {one.message for one in recording.occurrences if one.kind == "outcome"}
+        calls = [own.label(number) for number in range(1, len(own.messages) + 1)]
+        for name in calls if working.intersection(calls) else ():
+            if name not in working:
+                yield f"undisturbed, {name} changes nothing, so little is tried with it"
+    handled = {one.message for one in recording.occurrences if one.kind == "ran"} | {name for _, name in recording.given_up}
+    handled |= {b.message for b in recording.boundaries if b.kind is Kind.POLL}
+    kinds = set(map(kind_of_message, handled))
+    if handled and (idle := [kind for kind in simulation.database.given_types if kind not in kinds]):
+        yield f"no handler gets {listed(idle)} of the case, so nothing is checked for that"
 
 
 def closing_notes(simulation: Simulation) -> Iterator[str]:
@@ -112,6 +132,8 @@ def not_tried(
         yield f"the receivers of {listed(queued)}, which may get copies"
     if any(call.effect not in (Effect.ONCE, Effect.FILE) for call in calls):
         yield "other answers from outside, such as a refusal"
+    if open_ := [b.call.name for b in between_commits(recording) if b.call is not None and b.call.task is None]:
+        yield f"whether {listed(open_)} comes too early, since there are commits before and after it"
     if any(call.name.endswith(".incr") and call.effect is Effect.NONE for call in calls):
         yield "counters in the cache, which a retry raises again"
     if moot and any(b.kind is Kind.SQL for b in recording.boundaries) and not is_postgresql(simulation.url or "sqlite://"):

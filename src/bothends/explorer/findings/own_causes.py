@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 
 from bothends.explorer.databases.saved_states import ERRORS
 from bothends.explorer.files.changes import FILES, only_files_are_doubled
+from bothends.explorer.findings.attempts import Attempts, attempts_at, subject_named, subjects_of
 from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.causes import Cause, Evidence, of_attempts, of_fault, of_outside, remembers
 from bothends.explorer.findings.remedies import remedy_for
@@ -14,7 +16,7 @@ from bothends.explorer.findings.stories import story_of
 from bothends.explorer.loops.code import PRODUCED, OwnCode
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind
-from bothends.explorer.world.statements import said, writes
+from bothends.explorer.world.statements import said
 from bothends.testing.stand_ins import Effect
 
 __all__ = ["own_cause_of", "without_faults"]
@@ -46,7 +48,7 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
         ended = errors[-1]
     elif code.is_plain and refusals and len(refusals) == len(code.messages):
         cause = Cause.FAILS
-        ended = refusals[-1]
+        ended = f"{errors[0]}; later attempts were {refusals[-1]}" if errors else refusals[-1]
     elif ending.runaway is None and code.is_plain and not any(b.durable and b.users for b in own):
         cause = Cause.NOTHING_RAN
         ended = "no call has changed anything"
@@ -76,6 +78,8 @@ def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
         return found
     if fault is Fault.TIMER:
         return Cause.TIMER
+    evidence = _without_side_effects(evidence)
+    verdict = evidence.verdict
     only_events = bool(verdict.differences) and all(d.table.startswith("event ") for d in verdict.differences)
     if only_events and any(len(d.missing) > len(d.surplus) for d in verdict.differences):
         return Cause.EVENT_LOST
@@ -102,21 +106,6 @@ def _has_copies(evidence: Evidence) -> bool:
     return max(counts.values(), default=0) > 1 or any(one.kind == "retries" for one in evidence.ending.recording.occurrences)
 
 
-def _skips(evidence: Evidence) -> bool:
-    """Returns whether nothing is doubled, and the last attempt leaves out effects that the undisturbed one has."""
-    recording = evidence.ending.recording
-    struck = evidence.ending.recording.applied[-1]
-    if any(len(d.surplus) > len(d.missing) for d in evidence.verdict.differences):
-        return False
-    begins = [b.number for b in recording.boundaries if b.kind in _GETS and b.message == struck.message]
-    begins += [one.after for one in recording.occurrences if one.kind == "retries" and one.message == struck.message]
-    last, usual = (
-        sum(is_effect(b) and b.message == struck.message for b in boundaries)
-        for boundaries in (recording.boundaries[max(begins, default=0) :], evidence.undisturbed.recording.boundaries)
-    )
-    return last < usual
-
-
 def _of_loss(evidence: Evidence, struck: Boundary) -> Cause:
     recording = evidence.ending.recording
     stopped = any(one.kind == "dies" and one.after > struck.number for one in recording.occurrences)
@@ -127,25 +116,65 @@ def _of_loss(evidence: Evidence, struck: Boundary) -> Cause:
     return Cause.TIMER if has_timer else Cause.ACKNOWLEDGED_FIRST
 
 
+def _without_side_effects(evidence: Evidence) -> Evidence:
+    """If the last attempt leaves work out, drops the differences in other tables, such as a log with a row for each attempt."""
+    left_out = subjects_of(_left_out(evidence))
+    kept = evidence.verdict.only(lambda d: subject_named(d.table) in left_out or d.table.startswith((*_OUTSIDE, "event ")))
+    is_lost = any(len(d.surplus) <= len(d.missing) for d in kept.differences)
+    return replace(evidence, verdict=kept) if is_lost and left_out else evidence
+
+
+def _left_out(evidence: Evidence) -> list[Boundary]:
+    """Returns the effects on what differs that the undisturbed attempt has, and the last one has not."""
+    attempts = evidence.attempts
+    subjects = evidence.subjects
+    return [b for b in (attempts.left_out() if attempts else ()) if not subjects or subjects & subjects_of([b])]
+
+
 def _of_second_run(evidence: Evidence, is_plain: bool) -> Cause:
     differences = evidence.verdict.differences
     if differences and all(d.table.startswith(_OUTSIDE) and not d.surplus for d in differences) and not is_plain:
         return Cause.CALL_LOST
-    own = [b for b in evidence.undisturbed.recording.boundaries if b.consumer == evidence.own]
-    commits: Counter[str] = Counter()
-    has_written = False
-    for b in own:
-        has_written = has_written or (b.kind is Kind.SQL and writes(b.text))
-        if has_written and b.durable and b.kind in (Kind.COMMIT, Kind.SQL):
-            commits[b.message] += 1
-            has_written = False
-    has_several = max(commits.values(), default=0) > 1
-    if is_plain and _skips(evidence) and (not has_several or any(d.table.startswith(_OUTSIDE) for d in differences)):
-        return Cause.MARKED_EARLY
-    if has_several:
+    if remembers(evidence):
+        return Cause.MEMORY
+    if (attempts := evidence.attempts) is None:
+        return Cause.OTHER
+    if not any(len(d.surplus) > len(d.missing) for d in differences) and (left_out := _left_out(evidence)):
+        mark = attempts.find_mark(left_out[0])
+        if is_plain and (mark is None or any(d.table.startswith(_OUTSIDE) for d in differences)):
+            return Cause.MARKED_EARLY
+        if mark is not None:
+            return Cause.OTHER_TRANSACTION
+    if _stops_halfway(evidence, attempts):
         return Cause.OTHER_TRANSACTION
-    if any(b.kind is Kind.SQL and said(b.text, users=True) == "writes the inbox row" for b in own):
+    if any(b.kind is Kind.SQL and said(b.text, users=True) == "writes the inbox row" for b in attempts.usual):
         return Cause.INBOX_UNUSED if all(d.surplus for d in differences) else Cause.OTHER
     if Fault.DELAYED_COPY in evidence.plan.values() and not evidence.duplicate_fails:
         return Cause.STALE
-    return Cause.MEMORY if remembers(evidence) else Cause.NO_MARK
+    return Cause.NO_MARK if attempts.repeats(evidence.subjects) else Cause.OTHER
+
+
+def _stops_halfway(evidence: Evidence, attempts: Attempts) -> bool:
+    """Returns whether an attempt has stopped between two commits that both have a part in the difference.
+
+    The second one has if it writes what differs too, or the mark by which a plain copy does no harm.
+    """
+    subjects = evidence.subjects
+    for done, rest in attempts.halves():
+        if done and not subjects:  # the statements do not name what differs
+            return True
+        if done & subjects and rest & subjects:
+            return True
+        if done & subjects and rest & _marks(evidence, attempts.usual[0].message):
+            return True
+    return False
+
+
+def _marks(evidence: Evidence, message: str) -> frozenset[str]:
+    """Returns the tables that a plain copy of the message asks, if it leaves alone what differs."""
+    subjects = evidence.subjects
+    copy = evidence.trials.with_copy(evidence.consumer, message)
+    copied = attempts_at(evidence.undisturbed.recording, copy.recording, evidence.consumer, message)
+    if copied is None or subjects & evidence.trials.differing(evidence.undisturbed, copy):
+        return frozenset()
+    return subjects_of(b for b in copied.made[-1] if not is_effect(b) or subjects & subjects_of([b]))

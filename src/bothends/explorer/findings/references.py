@@ -90,7 +90,9 @@ class References:
 
         def counts(difference: Difference) -> bool:
             before = self.masks.apply(untouched, difference.table)
-            return _lacks_rows(difference) or any(row in before for row in difference.surplus)
+            return _lacks_rows(difference) or any(
+                row in before for row in self.masks.mask(difference.table, difference.surplus)
+            )
 
         return counts
 

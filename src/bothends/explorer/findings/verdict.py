@@ -69,7 +69,7 @@ def judge(reference: Ending, ending: Ending, masks: Masks) -> Verdict:
     """
     if ending.runaway is not None:
         return Verdict(runaway=ending.runaway)
-    differences = masks.differences(reference.saved_state, ending.saved_state)
+    differences = masks.differences(reference.saved_state, ending.saved_state, ending.recording.plan)
     if waits_for_operator(reference.saved_state, ending.saved_state):
         return Verdict(tuple(_surplus_only(differences)))
     return Verdict(tuple(differences), ending.violation)

@@ -116,6 +116,8 @@ class Boundary:
     """Whether the user's code causes it after the handler has returned."""
     beside: bool = False
     """Whether the second of two simultaneous messages causes the action."""
+    connection: int = field(default=0, compare=False, repr=False)
+    """Tells apart the connections that the user's code opens to PostgreSQL, whose transactions may overlap. Else 0."""
 
 
 Plan = Mapping[int, Fault]

@@ -1,7 +1,8 @@
 """Controls time and randomness during an exploration, so that each run repeats exactly.
 
-``installed`` replaces ``time``, ``os.urandom``, ``random``, the ids of events, and ``datetime`` in the user's modules.
-SQLite's time functions are replaced on each connection. Only one exploration can run at a time.
+``installed`` replaces the readings of ``time``, ``os.urandom``, ``random``, the ids of events, and ``datetime`` in the user's
+modules. SQLite's time functions are replaced on each connection, and waiting is in ``threads.py``. Only one exploration can
+run at a time.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from types import ModuleType
 from typing import Any
 
 from bothends import ids
+from bothends.explorer.world.sleeps import Sleeps
 from bothends.telemetry import outages
 from bothends.testing.guard import is_users
 
@@ -33,6 +35,8 @@ EPOCH_S = 1_893_456_000.0
 _BOOT_S = 1_000_000.0
 _READING_S = 1e-6
 """Seconds by which each reading moves the clock, so that two readings differ."""
+_OTHER_READING_S = 7e-6
+"""The same in a run that reveals which values vary, since a measured duration is one."""
 _EPOCH_JULIAN = 2440587.5
 _IDLE_S = 1.0
 """Real seconds after which an event loop is taken to wait for its timers alone, and not for a thread."""
@@ -46,11 +50,12 @@ class Clock:
     def __init__(self, start_s: float = EPOCH_S) -> None:
         self._start_s = start_s
         self._passed_s = 0.0
+        self._reading_s = _READING_S
         self.plain = sqlite3.Connection(":memory:", check_same_thread=False)
         """A connection with SQLite's original functions."""
 
     def now_s(self) -> float:
-        self._passed_s += _READING_S
+        self._passed_s += self._reading_s
         return self._start_s + self._passed_s
 
     def peek_s(self) -> float:
@@ -62,7 +67,7 @@ class Clock:
         return datetime.fromtimestamp(self.now_s(), UTC).isoformat(timespec="milliseconds")
 
     def monotonic_s(self) -> float:
-        self._passed_s += _READING_S
+        self._passed_s += self._reading_s
         return _BOOT_S + self._passed_s
 
     def forward(self, seconds: float) -> None:
@@ -76,7 +81,8 @@ class Clock:
         """Returns the day on which the run began, and today."""
         return datetime.fromtimestamp(self._start_s, UTC).date(), datetime.fromtimestamp(self.peek_s(), UTC).date()
 
-    def restart(self, start_s: float, passed_s: float = 0.0) -> None:
+    def restart(self, start_s: float, passed_s: float = 0.0, *, is_noise: bool = False) -> None:
+        self._reading_s = _OTHER_READING_S if is_noise else _READING_S
         self._start_s = start_s
         self._passed_s = passed_s
 
@@ -104,6 +110,9 @@ def installed(
     def simulate(owner: Any, name: str, simulated: Callable[..., Any]) -> None:
         real = getattr(owner, name)
         put(owner, name, lambda *arguments: (simulated if takes_part() else real)(*arguments))
+        for module in modules:
+            for alias in [alias for alias, value in vars(module).items() if value is real]:
+                put(module, alias, getattr(owner, name))
 
     state = random.getstate()
     levels = {log: log.level for log in map(logging.getLogger, _LOGS)}
@@ -116,8 +125,6 @@ def installed(
         simulate(time, "monotonic_ns", lambda: int(clock.monotonic_s() * 1e9))
         if hasattr(time, "clock_gettime"):  # not on Windows
             simulate(time, "clock_gettime", lambda _: clock.monotonic_s())
-        simulate(time, "sleep", clock.forward)
-        put(threading.Event, "wait", _waiting(clock, threading.Event.wait))
         _install_sleep(clock, modules, put, takes_part, pause)
         simulate(os, "urandom", chance.randbytes)
         simulate(random, "_urandom", chance.randbytes)
@@ -155,18 +162,6 @@ class IdleSelector(selectors.DefaultSelector):
         return events
 
 
-def _waiting(clock: Clock, plain: Callable[..., bool]) -> Callable[..., bool]:
-    """Makes waiting for an event with a timeout move the clock instead, since no other thread could set the event."""
-
-    def wait(event: threading.Event, timeout: float | None = None) -> bool:
-        if timeout is None or event.is_set() or threading.current_thread() is not threading.main_thread():
-            return plain(event, timeout)
-        clock.forward(timeout)
-        return event.is_set()
-
-    return wait
-
-
 def _install_sleep(
     clock: Clock,
     modules: Iterable[ModuleType],
@@ -175,14 +170,15 @@ def _install_sleep(
     pause: Callable[[], None],
 ) -> None:
     plain = asyncio.sleep
+    sleeps = Sleeps(lambda: plain(0), lambda: clock.passed_s, clock.forward)
 
     async def sleep(delay: float, result: Any = None) -> Any:
         if not takes_part():
             return await plain(delay, result)
-        clock.forward(delay)
         if is_users(sys._getframe(1).f_code.co_filename):
             pause()
-        return await plain(0, result)
+        await sleeps.sleep(delay)
+        return result
 
     for module in (asyncio, asyncio.tasks, *modules):
         for name, value in list(vars(module).items()):

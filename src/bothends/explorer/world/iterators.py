@@ -69,7 +69,7 @@ class Iterators:
 
     def held(self, value: Any) -> Any:
         """Returns ``value``, or the object that stands for it."""
-        if not isinstance(value, Iterator | MethodWrapperType | BuiltinMethodType | functools.partial | tuple):
+        if not issubclass(type(value), Iterator | MethodWrapperType | BuiltinMethodType | functools.partial | tuple):
             return value
         if id(value) not in self._found:
             self._keep.append(value)

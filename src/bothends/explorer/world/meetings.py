@@ -14,7 +14,18 @@ from bothends.explorer.world.boundaries import Boundary, Fault, Kind
 from bothends.explorer.world.recorder import Recording
 from bothends.explorer.world.statements import writes
 
-__all__ = ["AFTERWARDS", "COPY", "GETS", "Handling", "InOrder", "Meeting", "early_tasks", "kind_of_message", "meetings"]
+__all__ = [
+    "AFTERWARDS",
+    "COPY",
+    "GETS",
+    "Forgetting",
+    "Handling",
+    "InOrder",
+    "Meeting",
+    "early_tasks",
+    "kind_of_message",
+    "meetings",
+]
 
 COPY = "a copy of "
 """Begins the name of a message that meets itself."""
@@ -58,6 +69,10 @@ class InOrder(dict[int, Fault]):
         """``jobs`` says whether scheduled jobs run."""
 
 
+class Forgetting(dict[int, Fault]):
+    """A plan in which, from the first fault on, each attempt begins with the memory of a new process."""
+
+
 def meetings(
     recording: Recording,
     lossy: Set[str],
@@ -86,14 +101,14 @@ def meetings(
 
 def early_tasks(recording: Recording) -> Iterator[tuple[Meeting, Meeting]]:
     """Yields a plan in which a queued task runs at once, and one in which it runs after all else, for the first task of each
-    name that is followed by a commit."""
-    seen: set[str] = set()
+    name and line that is followed by a commit."""
+    seen: set[tuple[str, object]] = set()
     for b in recording.boundaries:
-        if b.call is None or b.call.task is None or b.call.name in seen or b.message == AFTERWARDS:
+        if b.call is None or b.call.task is None or (b.call.name, b.where) in seen or b.message == AFTERWARDS:
             continue
         rest = (one for one in recording.boundaries[b.number :] if (one.consumer, one.message) == (b.consumer, b.message))
         if any(one.durable and one.kind in (Kind.COMMIT, Kind.SQL) for one in rest):
-            seen.add(b.call.name)
+            seen.add((b.call.name, b.where))
             other = Handling(b.call.name.removesuffix(".delay"), TASK)
             yield Meeting({b.number: Fault.MEETS}, other, task=b.number), Meeting({}, other, task=b.number)
 

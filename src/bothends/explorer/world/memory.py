@@ -17,6 +17,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, MutableSequence, MutableSet
+from configparser import RawConfigParser, SectionProxy
 from contextlib import contextmanager
 from pathlib import Path
 from types import (
@@ -41,7 +42,7 @@ __all__ = ["OBJECTS_MAX", "Memory", "modules_of"]
 
 OBJECTS_MAX = 100_000
 """Largest number of recorded objects. Those further away from the modules are not restored."""
-_PLAIN = (SimpleNamespace, queue.Queue, asyncio.Queue, threading.local)
+_PLAIN = (SimpleNamespace, queue.Queue, asyncio.Queue, threading.local, RawConfigParser, SectionProxy)
 """Classes of the standard library whose objects hold the user's data."""
 _OUTSIDE = object()
 """Marks a global that a stand-in assigns."""
@@ -181,6 +182,8 @@ class Memory:
     # Taking notes
 
     def _note(self, name: str, value: Any) -> Iterator[tuple[str, Any]]:
+        if not isinstance(getattr(value, "__class__", None), type):  # ``isinstance`` would fail for it
+            return
         if isinstance(value, RecordedPort):
             self.ports.append(value)
         elif isinstance(value, ModuleType):
@@ -316,7 +319,7 @@ def _differs(note: _Note) -> bool:
         held = dict(enumerate(sorted(held.values(), key=id)))
     if isinstance(owner, ModuleType):
         return any(not _same(now.get(name), value) for name, value in held.items())
-    return now.keys() != held.keys() or any(not _same(now[name], value) for name, value in held.items())
+    return set(now) != held.keys() or any(not _same(now[name], value) for name, value in held.items())
 
 
 def _same(now: Any, held: Any) -> bool:
@@ -360,7 +363,13 @@ def _put_attributes(owner: Any, held: dict[str, Any]) -> None:
 
 
 def _put_items(owner: Any, held: dict[Any, Any]) -> None:
-    if owner.keys() != held.keys() or any(owner[key] is not present(value) for key, value in held.items()):
+    if not isinstance(owner, dict):  # a library's mapping may have no other methods, or refuse to be emptied
+        for key in [key for key in owner if key not in held]:
+            del owner[key]
+        for key, value in held.items():
+            if key not in owner or not _same(owner[key], present(value)):
+                owner[key] = present(value)
+    elif owner.keys() != held.keys() or any(owner[key] is not present(value) for key, value in held.items()):
         owner.clear()
         owner.update({key: present(value) for key, value in held.items()})
 

@@ -15,12 +15,14 @@ from bothends.explorer.world.turns import Beside
 from bothends.testing.guard import Where
 from bothends.testing.stand_ins import OutsideCall
 
-__all__ = ["BOUNDARIES_MAX", "GivenUp", "Occurrence", "Recording", "Runaway"]
+__all__ = ["BOUNDARIES_MAX", "ENDS_AN_ATTEMPT", "GivenUp", "Occurrence", "Recording", "Runaway"]
 
 T = TypeVar("T")
 
 BOUNDARIES_MAX = 20_000
 """Largest number of boundaries in one run. A case with a few events has some hundreds."""
+ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone", "waits", "starts")
+"""Kinds of occurrences after which the user's code begins anew."""
 
 
 class Runaway(BaseException):
@@ -91,6 +93,8 @@ class Recording:
         self.meet: Callable[[], None] = lambda: None
         """Handles the other message of a meeting. It is called in a thread of its own."""
         self.fire_timers: Callable[[], None] = lambda: None
+        self.between_attempts: Callable[[], None] = lambda: None
+        """Is called from the first fault on."""
         self.loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         """Returns the event loop of the party that has the turn."""
         self.beside: Beside | None = None
@@ -171,6 +175,7 @@ class Recording:
         users: bool = False,
         durable: bool = False,
         call: OutsideCall | None = None,
+        connection: int = 0,
     ) -> Fault | None:
         """Records that a boundary is reached. Returns the fault that the caller must carry out, or None. Raises Crash."""
         if self.dead or self.over:
@@ -193,8 +198,11 @@ class Recording:
             call=call,
             on_commit=users and self.handler is None,
             beside=self.is_beside,
+            connection=connection,
         )
         self.boundaries.append(boundary)
+        if self.applied and kind in (Kind.DELIVER, Kind.RECEIVE, Kind.POLL):
+            self.between_attempts()
         fault = self.plan.get(number)
         if fault is not None:
             self.applied.append(boundary)
@@ -257,6 +265,8 @@ class Recording:
         self.handler = None
 
     def note(self, kind: str, text: str) -> None:
+        if self.applied and kind in ENDS_AN_ATTEMPT:
+            self.between_attempts()
         self.occurrences.append(
             Occurrence(len(self.boundaries), self.process, kind, text, self.consumer, self.message, self.is_beside)
         )

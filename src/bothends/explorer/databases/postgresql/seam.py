@@ -248,7 +248,8 @@ class Seam:
             return None
         kind = kind_of(text)
         alone = driver.autocommit and driver.pgconn.transaction_status == _IDLE
-        return recording.arrive(kind, text, users=True, durable=kind is Kind.COMMIT or (alone and may_write(text)))
+        durable = kind is Kind.COMMIT or (alone and may_write(text))
+        return recording.arrive(kind, text, users=True, durable=durable, connection=id(link) if link.users else 0)
 
     def _through(
         self,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from bothends.explorer.databases.saved_states import ROWS_MAX, SavedState, quoted, texts
 from bothends.stores.steps import Sql, Steps
@@ -14,10 +13,10 @@ __all__ = ["tables"]
 def tables(saved_state: SavedState) -> Steps[None]:
     """Reads all rows of all tables except those of bothends. Raises ValueError for a table of more than ``ROWS_MAX`` rows."""
     found = yield Sql(
-        "select name from sqlite_master where type = 'table' and name not like 'bothends\\_%' escape '\\'"
+        "select name, sql from sqlite_master where type = 'table' and name not like 'bothends\\_%' escape '\\'"
         " and name not like 'sqlite\\_%' escape '\\' order by 1"
     )
-    for (name,) in found.rows:
+    for name, definition in found.rows:
         columns = yield Sql(f"select name, type, pk from pragma_table_info({_literal(name)})")
         rows = yield Sql(f"select * from {quoted(name)} limit {ROWS_MAX + 1}")
         if len(rows.rows) > ROWS_MAX:
@@ -25,7 +24,11 @@ def tables(saved_state: SavedState) -> Steps[None]:
         saved_state.put(name, [row[0] for row in columns.rows], map(texts, rows.rows))
         keys = [n for n, row in enumerate(columns.rows) if row[2]]
         if len(keys) == 1 and columns.rows[keys[0]][1].upper() == "INTEGER":
-            _counted(saved_state, name, keys[0], [row[keys[0]] for row in rows.rows])
+            numbers = [row[keys[0]] for row in rows.rows]
+            if all(isinstance(number, int) for number in numbers):
+                saved_state.rowids.add((name, keys[0]))
+                if _are_generated(numbers, definition):
+                    saved_state.given_out.add((name, keys[0]))
     yield from _referring(saved_state)
 
 
@@ -33,18 +36,17 @@ def _literal(name: str) -> str:
     return "'" + name.replace("'", "''") + "'"
 
 
-def _counted(saved_state: SavedState, name: str, column: int, numbers: Sequence[Any]) -> None:
-    """Returns whether a column is an alias of the rowid, with the values that SQLite itself would have generated."""
-    if sorted(numbers) == list(range(1, len(numbers) + 1)):
-        saved_state.given_out.add((name, column))
+def _are_generated(numbers: Sequence[int], definition: str) -> bool:
+    """Returns whether an alias of the rowid has the values that SQLite itself would have generated."""
+    return "autoincrement" in definition.lower() or sorted(numbers) == list(range(1, len(numbers) + 1))
 
 
 def _referring(saved_state: SavedState) -> Steps[None]:
     """Adds foreign keys that refer to generated numbers."""
-    counted = dict(saved_state.given_out)
+    counted = dict(saved_state.rowids)
     for name in list(saved_state.rows):
         keys = yield Sql(f'select "table", "from", "to" from pragma_foreign_key_list({_literal(name)})')
         for target, source, column in keys.rows:
             if target in counted and column in (None, saved_state.columns[target][counted[target]]):
                 saved_state.refers[name, saved_state.columns[name].index(source)] = target, counted[target]
-    saved_state.given_out.update(saved_state.refers)
+    saved_state.given_out |= {key for key, target in saved_state.refers.items() if target in saved_state.given_out}

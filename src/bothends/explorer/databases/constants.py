@@ -1,0 +1,91 @@
+"""Finds constants in a column whose values otherwise differ from run to run: an old value, a default, a count within JSON.
+
+A constant depends on neither the clock nor chance. So it is there again if the same faults strike at another time and with
+other random numbers. That costs a run, which is only done for a value that is old, or unlike those that are known to vary.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Set
+from typing import NamedTuple
+
+from bothends.explorer.databases.unstable_values import date_in, json_in
+
+__all__ = ["MASKED", "Constants", "Part", "with_constants"]
+
+MASKED = "‹varies›"
+_FRACTION = re.compile(r"-?\d+\.\d{3,}(e[-+]\d+)?")
+_KEYS = "keys"
+
+
+class Part(NamedTuple):
+    """A value, or something within JSON. ``path`` is empty for the whole value."""
+
+    path: str
+    text: str
+
+    @property
+    def shape(self) -> tuple[str, int, int]:
+        day = date_in(self.text)
+        return self.path, 0 if _FRACTION.fullmatch(self.text) else len(self.text), day.year if day else 0
+
+
+class Constants:
+    """Of one column. It is made from the values at the start, and after two undisturbed runs."""
+
+    def __init__(self, start: Counter[str], first: Counter[str], second: Counter[str]) -> None:
+        self._replaced = set(_added(first, start))
+        self._varying = set(_added(first, second)) | set(_added(second, first))
+        self._shapes = {part.shape for part in self._varying}
+        self._paths = {part.path for part in _parts_of(first)} & {part.path for part in _parts_of(second)} | {"", _KEYS}
+        """Other paths may have keys that vary."""
+        self._constant: set[Part] = set()
+
+    def find(self, reference: Counter[str], disturbed: Counter[str], again: Callable[[], Counter[str]]) -> Set[Part]:
+        """Returns the constants that only ``disturbed`` has, and those whose place they take. ``again`` repeats the disturbed
+        run at another time."""
+        added = {part for part in _added(reference, disturbed) if part.path in self._paths} - self._varying
+        doubtful = {part for part in added - self._constant if part in self._replaced or part.shape not in self._shapes}
+        if doubtful:
+            repeated = again()
+            self._constant |= doubtful & set(_added(reference, repeated))
+            self._constant |= {Part("", text) for text in (disturbed & repeated) - reference}
+            self._shapes |= {part.shape for part in doubtful - self._constant - self._replaced}
+        if not (found := added & self._constant):
+            return found
+        paths = {part.path for part in found}
+        found |= {part for part in _added(disturbed, reference) if part.path in paths} - self._varying
+        return found | {Part("", text) for text in disturbed - reference} & self._constant
+
+
+def with_constants(text: str, constants: Set[Part]) -> str:
+    """Returns what stands for a value of a varying column."""
+    if Part("", text) in constants:
+        return text
+    inside = [f"{part.path}={part.text}" for part in _split(text) if part in constants]
+    return f"{MASKED} with {', '.join(inside)}" if inside else MASKED
+
+
+def _added(before: Counter[str], after: Counter[str]) -> Counter[Part]:
+    return _parts_of(after - before) - _parts_of(before - after)
+
+
+def _parts_of(values: Counter[str]) -> Counter[Part]:
+    return Counter(part for text in values.elements() for part in _split(text))
+
+
+def _split(text: str) -> Iterator[Part]:
+    waiting: list[tuple[tuple[str, ...], object]] = [((), value)] if (value := json_in(text)) is not None else []
+    if not waiting:
+        yield Part("", text)
+    while waiting:
+        path, one = waiting.pop()
+        if isinstance(one, dict):
+            yield Part(".".join((*path, _KEYS)), repr(sorted(map(str, one))))
+            waiting += (((*path, str(key)), part) for key, part in one.items())
+        elif isinstance(one, list) and one:
+            waiting += ((path or ("item",), part) for part in one)
+        else:
+            yield Part(".".join(path), repr(one))

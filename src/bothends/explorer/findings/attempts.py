@@ -1,0 +1,135 @@
+"""Reads from a recording what each attempt at a message has committed, and what the last one has left out.
+
+A *subject* is a table or an outside call, as a difference names it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence, Set
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from bothends.explorer.files.changes import FILES
+from bothends.explorer.findings.calls import is_effect
+from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
+from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, Recording
+from bothends.explorer.world.statements import tables_in
+from bothends.testing.stand_ins import Effect
+
+__all__ = ["Attempts", "Commit", "attempts_at", "commits_in", "subject_named", "subjects_of"]
+
+_GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
+_KEYWORDS = {"set", "of", "nowait", "skip"}
+"""They follow UPDATE in an upsert or a lock."""
+
+
+class Commit(NamedTuple):
+    """The step at which writes, or a call, have taken effect."""
+
+    step: Boundary
+    subjects: frozenset[str]
+
+
+def subject_named(name: str) -> str:
+    """Returns the subject of a difference. Statements name a table with or without its schema."""
+    return name if name.startswith("call ") else name.rpartition(".")[2].lower()
+
+
+def subjects_of(steps: Iterable[Boundary]) -> frozenset[str]:
+    """Returns the tables and calls that the user's code touches in these steps."""
+    found: set[str] = set()
+    for b in steps:
+        if b.call is not None:
+            found.add(FILES if b.call.effect is Effect.FILE else f"call {b.call.name}")
+        elif b.users and b.kind is Kind.SQL:
+            found.update(map(subject_named, tables_in(b.text) - _KEYWORDS))
+    return frozenset(found)
+
+
+def commits_in(steps: Iterable[Boundary], plan: Plan) -> Iterator[Commit]:
+    pending: dict[int, list[Boundary]] = {}
+    for b in steps:
+        has_happened = plan.get(b.number) not in (Fault.FAILS, Fault.CRASH_BEFORE)
+        if b.kind in (Kind.COMMIT, Kind.ROLLBACK):
+            if (written := pending.pop(b.connection, None)) and has_happened and b.kind is Kind.COMMIT:
+                yield Commit(b, subjects_of(written))
+        elif has_happened and b.users and b.durable and b.kind is not Kind.ACK:
+            yield Commit(b, subjects_of([b]))
+        elif has_happened and is_effect(b):
+            pending.setdefault(b.connection, []).append(b)
+
+
+@dataclass(frozen=True, slots=True)
+class Attempts:
+    """The steps for one message: in the undisturbed run, and in each attempt of a disturbed one."""
+
+    usual: Sequence[Boundary]
+    made: Sequence[Sequence[Boundary]]
+    plan: Plan
+
+    def left_out(self) -> list[Boundary]:
+        """Returns the effects of the undisturbed run that the last attempt does not have."""
+        left = Counter(map(_outline, filter(is_effect, self.made[-1])))
+        found = []
+        for b in filter(is_effect, self.usual):
+            left[_outline(b)] -= 1
+            if left[_outline(b)] < 0:
+                found.append(b)
+        return found
+
+    def find_mark(self, skipped: Boundary) -> Commit | None:
+        """Returns the commit of an earlier attempt which the last one meets in the database, just before it leaves out
+        ``skipped``. Returns None if there is none, or if it asks another system in between, such as a cache."""
+        taken = set(map(_outline, self.made[-1]))
+        earlier = [commit for steps in self.made[:-1] for commit in commits_in(steps, self.plan) if commit.step.call is None]
+        for b in reversed(self.usual):
+            if b.number >= skipped.number or _outline(b) not in taken:
+                continue
+            if b.call is not None and (b.call.reads or b.call.effect is Effect.NONE):
+                return None
+            if mark := next((commit for commit in earlier if commit.subjects & subjects_of([b])), None):
+                return mark
+        return None
+
+    def halves(self) -> Iterator[tuple[frozenset[str], frozenset[str]]]:
+        """Yields what is committed and what is not, for each attempt that has stopped between two commits."""
+        usual = [commit.subjects for commit in commits_in(self.usual, {}) if commit.step.call is None]
+        for steps in self.made[:-1]:
+            done = [commit.subjects for commit in commits_in(steps, self.plan) if commit.step.call is None]
+            if rest := Counter(usual) - Counter(done):
+                yield frozenset().union(*done), frozenset().union(*rest)
+
+    def repeats(self, subjects: Set[str]) -> bool:
+        """Returns whether several attempts have an effect on one of ``subjects``, or on anything if that is empty."""
+        effects = (
+            [one for one in commits_in(steps, self.plan) if not subjects or one.subjects & subjects] for steps in self.made
+        )
+        return sum(map(bool, effects)) > 1
+
+
+def attempts_at(undisturbed: Recording, recording: Recording, consumer: str, struck: str) -> Attempts | None:
+    """Returns the attempts at the message ``struck`` if there are several, else those at another one that has several."""
+    made: dict[str, list[list[Boundary]]] = {}
+    running: set[str] = set()
+    for item in recording.in_order():
+        if not isinstance(item, Boundary):
+            if item.kind in ENDS_AN_ATTEMPT:
+                running.clear()
+        elif item.consumer == consumer and item.message:
+            is_work = item.users and item.kind in (Kind.SQL, Kind.CALL)
+            if item.kind in _GETS or (is_work and item.message not in running):
+                made.setdefault(item.message, []).append([])
+                running.add(item.message)
+            if item.message in running:
+                made[item.message][-1].append(item)
+    message = next((name for name in (struck, *made) if len(made.get(name, ())) > 1), None)
+    if message is None:
+        return None
+    usual = [b for b in undisturbed.boundaries if (b.consumer, b.message) == (consumer, message)]
+    return Attempts(usual, made[message], recording.plan)
+
+
+def _outline(b: Boundary) -> tuple[bool, frozenset[str]]:
+    """Returns a step without its values."""
+    return is_effect(b), subjects_of([b])

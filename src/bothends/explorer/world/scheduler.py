@@ -1,0 +1,250 @@
+"""Lets the threads of one handler take turns in a fixed order, and moves the clock only when all of them wait.
+
+A thread keeps the turn until it waits or ends. It may also block where nobody sees it, in a lock or in C. The others then
+go on beside it, and their timeouts take real time, so that none runs out sooner than it would in production.
+"""
+
+from __future__ import annotations
+
+import enum
+import linecache
+import math
+import os
+import re
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from time import perf_counter
+from types import FrameType
+from typing import NamedTuple
+
+from bothends.explorer.world.boundaries import Crash
+from bothends.explorer.world.clock import Clock
+from bothends.explorer.world.recorder import Recording, Runaway
+from bothends.testing.guard import is_users
+
+__all__ = ["Actor", "Scheduler", "Until", "frames_from"]
+
+TURN_S = 1.0
+"""Real seconds after which a thread that neither waits nor ends has to share its turn."""
+LAST_TURN_S = 5.0
+"""Real seconds for threads to end, once their handler has returned."""
+WAITS_MAX = 100_000
+"""Largest number of times that a handler waits for its threads."""
+_LOOK_S = 0.005
+_POLL_S = 0.02
+"""Real seconds that a sleep leaves to a busy thread from before the check."""
+_FRAMES_MAX = 400
+_LOCKING = re.compile(r"^\s*with\b|\.acquire\(|\.get\(\)")
+_EXPLORER = os.path.dirname(os.path.dirname(__file__))
+
+
+class Until(enum.Enum):
+    """What ends a wait, besides its condition."""
+
+    SLEPT = enum.auto()
+    TIMEOUT = enum.auto()
+    """A simulated timeout."""
+    REAL_TIMEOUT = enum.auto()
+    """That of a library, which may wait for a thread of its own. No simulated time passes meanwhile."""
+    TURN = enum.auto()
+
+
+class _Wait(NamedTuple):
+    until: Until
+    is_met: Callable[[], bool]
+    timeout_s: float = math.inf
+    due_s: float = math.inf
+    """By the simulated clock."""
+    began_s: float = 0.0
+    """By the real clock."""
+
+
+@dataclass(eq=False, slots=True)
+class Actor:
+    """A thread, or a job of a thread pool. It runs while it has no ``wait``."""
+
+    ident: int | None = None
+    wait: _Wait | None = None
+    is_done: bool = False
+    gate: threading.Lock = field(default_factory=threading.Lock)
+    """Released to wake it."""
+    place: tuple[object, float] = (None, 0.0)
+    """The instruction at which it was last seen, and since when."""
+    may_sleep: bool = True
+
+
+def frames_from(frame: FrameType | None) -> Iterator[FrameType]:
+    for _ in range(_FRAMES_MAX):
+        if frame is None:
+            return
+        yield frame
+        frame = frame.f_back
+
+
+class Scheduler:
+    """``first`` is the handler's own thread, which has the turn. ``_lock`` guards the other fields."""
+
+    def __init__(self, clock: Clock, recording: Recording) -> None:
+        self._clock = clock
+        self._recording = recording
+        self._is_beside = recording.is_beside
+        self._lock = threading.Lock()
+        self.first = Actor(threading.get_ident())
+        self.polls = 0
+        """How often ``first`` has let the others run without saying what it waits for."""
+        self.error: BaseException | None = None
+        """Raised in each thread that waits."""
+        self._queue = [self.first]
+        self._holder: Actor | None = self.first
+        self._since_s = perf_counter()
+        self._waits = 0
+        self._is_ending = self._has_others = False
+        self._strangers: tuple[object, float] = (None, 0.0)
+
+    def add(self, may_begin: Callable[[], bool]) -> Actor:
+        actor = Actor(wait=_Wait(Until.TURN, may_begin))
+        with self._lock:
+            self._queue.append(actor)
+            self._has_others = True
+            self._since_s = perf_counter()
+        return actor
+
+    def begin(self, actor: Actor) -> None:
+        """Blocks until its first turn. Raises Crash and Runaway."""
+        actor.ident = threading.get_ident()
+        self._await_turn(actor)
+
+    def finish(self, actor: Actor) -> None:
+        with self._lock:
+            actor.is_done = True
+            self._leave(actor)
+            self._choose()
+
+    def wait(self, actor: Actor, until: Until, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
+        """Gives up the turn until ``is_met()`` or the timeout, and returns the former. Raises Crash and Runaway."""
+        timeout_s = math.inf if timeout_s is None else max(0.0, timeout_s)
+        due_s = self._clock.passed_s + timeout_s if until in (Until.SLEPT, Until.TIMEOUT) else math.inf
+        with self._lock:
+            if actor is self.first:
+                self.polls += until is Until.SLEPT
+                self._waits += 1
+            if self._waits > WAITS_MAX:
+                self.error = self.error or Runaway(
+                    f"the code has waited {WAITS_MAX:,} times, for a thread that does not answer"
+                )
+            self._leave(actor)
+            self._queue.append(actor)
+            actor.wait = _Wait(until, is_met, timeout_s, due_s, perf_counter())
+            self._strangers = (None, 0.0)
+        self._await_turn(actor)
+        return is_met()
+
+    def give_last_turns(self) -> None:
+        """Lets the others run until they end, wait for something, or sleep a second time. Raises Crash and Runaway."""
+        self._is_ending = True
+        self.first.ident = threading.get_ident()
+        self.wait(self.first, Until.TURN, self._is_at_rest, LAST_TURN_S)
+
+    def _is_at_rest(self) -> bool:
+        others = (actor for actor in self._queue if actor is not self.first)
+        return not any(actor.wait is None or self._is_ready(actor) or self._due_s(actor) < math.inf for actor in others)
+
+    def _leave(self, actor: Actor) -> None:
+        self._queue.remove(actor)
+        if self._holder is actor:
+            self._holder = None
+
+    def _await_turn(self, actor: Actor) -> None:
+        while True:
+            with self._lock:
+                if self.error is not None or self._recording.dead or self._recording.over:
+                    actor.wait = None
+                    raise self.error or Crash
+                self._choose()
+                if actor.wait is None:
+                    return
+            actor.gate.acquire(timeout=_LOOK_S)
+
+    # Who is next
+
+    def _choose(self) -> None:
+        if self._recording.is_beside != self._is_beside:  # the other one of two messages has the turn
+            self._since_s = perf_counter()
+            return
+        if (holder := self._holder) is not None:
+            if perf_counter() - self._since_s < TURN_S and not _is_locked_out(holder):
+                return
+            self._holder = None
+            self.polls += holder is self.first
+        chosen = next(filter(self._is_ready, self._queue), None) or self._pass_time()
+        if chosen is not None:
+            chosen.may_sleep &= not (self._is_ending and chosen.wait is not None and chosen.wait.until is Until.SLEPT)
+            chosen.wait = None
+            self._holder = chosen
+            self._since_s = perf_counter()
+            for actor in self._queue:
+                actor.place = (None, 0.0)
+            if chosen.gate.locked():
+                chosen.gate.release()
+
+    def _is_ready(self, actor: Actor) -> bool:
+        if (wait := actor.wait) is None:
+            return False
+        is_real = wait.until in (Until.REAL_TIMEOUT, Until.TURN)
+        is_over = perf_counter() - wait.began_s >= wait.timeout_s if is_real else self._due_s(actor) <= self._clock.passed_s
+        return is_over or wait.is_met()
+
+    def _due_s(self, actor: Actor) -> float:
+        wait = actor.wait
+        if wait is None or (self._is_ending and not (wait.until is Until.SLEPT and actor.may_sleep)):
+            return math.inf
+        return wait.due_s
+
+    def _pass_time(self) -> Actor | None:
+        """Moves the clock to the first timeout and returns whose that is, unless a thread may still do something before."""
+        running = [actor for actor in self._queue if actor.wait is None or actor.wait.until is Until.REAL_TIMEOUT]
+        actor = min(self._queue, key=self._due_s)
+        wait = actor.wait
+        if wait is None or self._due_s(actor) == math.inf:
+            if self._has_others and not running and not self._is_ending and not self._strangers_work(TURN_S):
+                self.error = Runaway("the code waits for ever, for a thread that has ended or waits too")
+            return None
+        waited_s = perf_counter() - wait.began_s
+        if wait.until is Until.TIMEOUT:
+            is_early = waited_s < wait.timeout_s and (bool(running) or self._strangers_work(_LOOK_S))
+        elif not all(one.wait is None and _is_locked_out(one) for one in running):
+            is_early = waited_s < min(wait.timeout_s, TURN_S)
+        else:
+            is_early = waited_s < min(wait.timeout_s, _POLL_S) and self._strangers_work(_LOOK_S, only_users=True)
+        if is_early:
+            return None
+        self._clock.forward(wait.due_s - self._clock.passed_s)
+        return actor
+
+    def _strangers_work(self, rest_s: float, *, only_users: bool = False) -> bool:
+        """Returns whether a thread that takes no turns, such as one from before the check, is in the user's code or has moved
+        within ``rest_s`` real seconds."""
+        tops = []
+        for top in sys._current_frames().values():
+            files = [frame.f_code.co_filename for frame in frames_from(top)]
+            if not any(file.startswith(_EXPLORER) for file in files) and (not only_users or any(map(is_users, files))):
+                tops.append(top)
+        places = [(id(top), top.f_lasti) for top in tops]
+        if places != self._strangers[0]:
+            self._strangers = places, perf_counter()
+        has_moved = bool(tops) and perf_counter() - self._strangers[1] < rest_s
+        return has_moved or any(is_users(top.f_code.co_filename) for top in tops)
+
+
+def _is_locked_out(actor: Actor) -> bool:
+    """Returns whether a thread stays at a line that takes a lock. Python does not tell who waits for one."""
+    if (frame := sys._current_frames().get(actor.ident or 0)) is None or frame.f_code.co_filename.startswith(_EXPLORER):
+        return False
+    place = frame.f_code, frame.f_lasti
+    if place != actor.place[0]:
+        actor.place = place, perf_counter()
+    if perf_counter() - actor.place[1] < _LOOK_S or frame.f_code.co_filename == threading.__file__:
+        return False
+    return _LOCKING.search(linecache.getline(frame.f_code.co_filename, frame.f_lineno)) is not None

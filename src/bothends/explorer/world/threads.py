@@ -1,0 +1,328 @@
+"""Puts the threads and pool jobs that the user's code starts under a scheduler, and says which of them outlive their handler.
+
+Events, queues, futures, semaphores and timers all wait in ``Condition.wait``. That, ``sleep`` and ``join`` are where a thread
+gives up its turn. What a library or a coroutine starts runs freely.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import queue
+import sys
+import sysconfig
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from types import FrameType, ModuleType
+from typing import Any
+
+from bothends.explorer.databases.connections import Scene
+from bothends.explorer.world.boundaries import Crash
+from bothends.explorer.world.recorder import Runaway
+from bothends.explorer.world.scheduler import LAST_TURN_S, Actor, Scheduler, Until, frames_from
+from bothends.testing import clients, leftovers
+from bothends.testing.guard import Where, is_users
+from bothends.testing.leftovers import Job
+from bothends.testing.patches import replacing
+
+__all__ = ["scheduling"]
+
+_STANDARD = sysconfig.get_path("stdlib")
+_PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
+_WRAPPERS = (__file__, clients.__file__, leftovers.__file__)
+_POOLS = "/concurrent/futures/"
+
+
+@dataclass(eq=False, slots=True)
+class _Started:
+    """A thread or a job of the user's."""
+
+    work: threading.Thread | Job
+    actor: Actor
+    where: Where
+    polls: int
+    """Those of its scheduler, when it was started."""
+    pool: ThreadPoolExecutor | None = None
+    is_awaited: bool = False
+    """Whether it was joined, has passed a signal, or has done nothing that a crash could lose."""
+    ended: threading.Lock = field(default_factory=threading.Lock)
+    """Held until it is done."""
+
+
+@dataclass(eq=False, slots=True)
+class _Team:
+    """The threads of one run of a handler."""
+
+    scheduler: Scheduler
+    started: list[_Started] = field(default_factory=list)
+    dying: list[threading.Thread] = field(default_factory=list)
+    """Threads that are done, and may still be alive for a moment."""
+
+
+class _OfThread(threading.local):
+    team: _Team | None = None
+    started: _Started | None = None
+    is_starting = False
+    skipped_s = 0.0
+    """Simulated seconds that this thread has waited. Python's own loops around a wait must see them pass."""
+
+
+@contextmanager
+def scheduling(scene: Scene, modules: Iterable[ModuleType]) -> Iterator[None]:
+    """Enter it before ``clients.watched``, which must see the user's own calls."""
+    threads = _Threads(scene)
+    with replacing() as put:
+        for module in (time, *modules):
+            for name in [name for name, value in vars(module).items() if value is threads.plain_sleep]:
+                put(module, name, threads.sleep)
+        put(threading, "_time", threads.monotonic_s)
+        put(queue, "time", threads.monotonic_s)
+        for owner, name, method in (
+            (threading.Condition, "wait", threads.wait),
+            (threading.Condition, "notify", threads.notify),
+            (threading.Thread, "start", threads.start),
+            (threading.Thread, "join", threads.join),
+            (ThreadPoolExecutor, "submit", threads.submit),
+            (ThreadPoolExecutor, "shutdown", threads.shut_down),
+        ):
+            put(owner, name, _with_plain(method, getattr(owner, name)))
+        put(scene.guard, "before_end", threads.end)
+        yield
+
+
+def _with_plain(method: Callable[..., Any], plain: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda *arguments, **options: method(plain, *arguments, **options)
+
+
+class _Threads:
+    def __init__(self, scene: Scene) -> None:
+        self._scene = scene
+        self.plain_sleep = time.sleep
+        self._plain_join = threading.Thread.join
+        self._own = _OfThread()
+        self._teams: dict[bool, _Team] = {}
+        """By whether they serve the second of two simultaneous messages."""
+
+    def _find_team(self) -> _Team | None:
+        own = self._own
+        return own.team if own.started is not None or own.team in self._teams.values() else None
+
+    def _takes_part(self) -> bool:
+        return self._scene.guard.is_up() and self._scene.guard.is_own_thread() and not self._own.is_starting
+
+    # Starting
+
+    def _add(self, work: threading.Thread | Job, may_begin: Callable[[], bool]) -> tuple[_Team, _Started] | None:
+        """Returns None unless a handler's synchronous code starts ``work`` by itself."""
+        recording = self._scene.recording
+        if not (self._takes_part() and recording.running) or asyncio._get_running_loop() is not None:
+            return None
+        caller = next(frame for frame in _callers() if _POOLS not in frame.f_code.co_filename)
+        team = self._find_team()
+        if not is_users(caller.f_code.co_filename) or (team is None and recording.is_beside in self._teams):
+            return None
+        if team is None:
+            team = self._own.team = self._teams[recording.is_beside] = _Team(Scheduler(self._scene.clock, recording))
+        where = Where(caller.f_code.co_filename, caller.f_lineno, caller.f_code.co_name)
+        started = _Started(work, team.scheduler.add(may_begin), where, team.scheduler.polls)
+        started.ended.acquire()
+        team.started.append(started)
+        return team, started
+
+    @contextmanager
+    def _starting(self, team: _Team, started: _Started) -> Iterator[None]:
+        self._own.is_starting = True
+        try:
+            yield
+        except BaseException:
+            _finish(team, started)
+            raise
+        finally:
+            self._own.is_starting = False
+
+    def start(self, plain: Callable[[threading.Thread], None], thread: threading.Thread) -> None:
+        if thread.ident is not None or (added := self._add(thread, lambda: True)) is None:
+            plain(thread)
+            return
+        vars(thread)["run"] = Job(partial(self._run_thread, *added, thread.run))
+        with self._starting(*added):
+            plain(thread)
+
+    def submit(self, plain: Callable[..., Future[Any]], pool: ThreadPoolExecutor, job: Any, /, *more: Any, **named: Any) -> Any:
+        team = self._find_team()
+        ahead = [one.actor for one in team.started if one.pool is pool and not one.actor.is_done] if team else []
+        added = self._add(job, lambda: _is_free(pool, ahead)) if isinstance(job, Job) else None
+        if added is None:
+            return plain(pool, job, *more, **named)
+        added[1].pool = pool
+        added[1].is_awaited = True
+        with self._starting(*added):
+            future = plain(pool, self._run, *added, partial(job, *more, **named))
+        future.add_done_callback(lambda _: _finish(*added))
+        return future
+
+    def _run(self, team: _Team, started: _Started, function: Callable[[], object]) -> object:
+        own = self._own
+        own.team = team
+        own.started = started
+        try:
+            team.scheduler.begin(started.actor)
+            return function()
+        except Runaway as error:
+            team.scheduler.error = error
+            raise
+        finally:
+            own.team = own.started = None
+
+    def _run_thread(self, team: _Team, started: _Started, function: Callable[[], object]) -> None:
+        recording = self._scene.recording
+
+        def run() -> None:
+            steps = len(recording.boundaries)
+            try:
+                function()
+            except Exception as error:  # Python would only print it
+                said = f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
+                recording.note("tells" if recording.applied else "logs", f"a thread ends with {said}")
+            started.is_awaited |= steps == len(recording.boundaries)
+
+        try:
+            with suppress(Crash, Runaway):  # the recording or the scheduler knows
+                self._run(team, started, run)
+        finally:
+            team.dying.append(threading.current_thread())
+            _finish(team, started)
+
+    # Waiting
+
+    def monotonic_s(self) -> float:
+        return time.perf_counter() + self._own.skipped_s
+
+    def _wait(self, until: Until, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
+        own = self._own
+        clock = self._scene.clock
+        team = self._find_team() or _Team(Scheduler(clock, self._scene.recording))
+        began_s = clock.passed_s
+        has_met = team.scheduler.wait(own.started.actor if own.started else team.scheduler.first, until, is_met, timeout_s)
+        if until is Until.TIMEOUT:
+            own.skipped_s += clock.passed_s - began_s if has_met else timeout_s or 0.0
+        while team.dying:
+            self._plain_join(team.dying.pop(), LAST_TURN_S)
+        return has_met
+
+    def sleep(self, seconds: float, /) -> None:
+        files = [frame.f_code.co_filename for frame in frames_from(sys._getframe(1))]
+        if not self._takes_part() or not any(is_users(file) or file.startswith(_PACKAGE) for file in files):
+            self.plain_sleep(seconds)
+        elif self._find_team() is not None or (self._scene.recording.running and is_users(files[0])):
+            self._wait(Until.SLEPT, lambda: False, seconds)
+        else:
+            self._scene.clock.forward(seconds)
+
+    def _choose_end(self, timeout_s: float | None, *, is_event: bool = False) -> Until | None:
+        """Returns how a wait of this thread ends, or None if it is left to Python."""
+        has_team = self._find_team() is not None
+        if not self._takes_part() or (timeout_s is None and not has_team):
+            return None
+        files = (frame.f_code.co_filename for frame in _callers())
+        file = next((file for file in files if "-packages" in file or not file.startswith(_STANDARD)), None)
+        if (file is None and has_team) or (file is not None and is_users(file)):
+            return Until.TIMEOUT
+        if is_event and not has_team and threading.current_thread() is threading.main_thread():
+            return Until.TIMEOUT  # a library's way to sleep
+        return Until.REAL_TIMEOUT if has_team and not (file or "").startswith(_PACKAGE) else None
+
+    def wait(self, plain: Callable[..., bool], condition: Any, timeout: float | None = None) -> bool:
+        is_event = sys._getframe(2).f_code is threading.Event.wait.__code__
+        if (until := self._choose_end(timeout, is_event=is_event)) is None or not condition._is_owned():
+            return plain(condition, timeout)
+        waiter = threading.Lock()
+        waiter.acquire()
+        condition._waiters.append(waiter)
+        state = condition._release_save()
+        try:
+            if self._wait(until, lambda: not waiter.locked(), timeout):
+                self._note_signal()
+        finally:
+            condition._acquire_restore(state)
+            if waiter.locked():
+                condition._waiters.remove(waiter)
+        return not waiter.locked()
+
+    def notify(self, plain: Callable[..., None], condition: threading.Condition, n: int = 1) -> None:
+        self._note_signal()
+        plain(condition, n)
+
+    def _note_signal(self) -> None:
+        if (started := self._own.started) is not None:
+            started.is_awaited = True
+
+    def join(self, plain: Callable[..., None], thread: threading.Thread, timeout: float | None = None) -> None:
+        team = self._find_team()
+        if team is None or thread is threading.current_thread() or self._choose_end(timeout) is None:
+            plain(thread, timeout)
+        elif (started := next((one for one in team.started if one.work is thread), None)) is not None:
+            started.is_awaited = True
+            self._wait(Until.TIMEOUT, lambda: started.actor.is_done, timeout)
+        elif thread.ident is None or self._wait(Until.REAL_TIMEOUT, lambda: not thread.is_alive(), timeout):
+            plain(thread, timeout)
+
+    def shut_down(self, plain: Callable[..., None], pool: ThreadPoolExecutor, wait: bool = True, **options: bool) -> None:
+        team = self._find_team()
+        if team is None or not wait or not (jobs := [one.actor for one in team.started if one.pool is pool]):
+            plain(pool, wait, **options)
+            return
+        plain(pool, False, **options)
+        self._wait(Until.TIMEOUT, lambda: all(job.is_done for job in reversed(jobs)), None)
+        for thread in list(pool._threads):
+            self._plain_join(thread)
+
+    # The end of a handler
+
+    def end(self) -> None:
+        """Gives the threads of a handler that has returned a last turn, notes those that still had work, and ends them."""
+        recording = self._scene.recording
+        guard = self._scene.guard
+        team = self._find_team() or self._teams.get(recording.is_beside)
+        if team is None:
+            return
+        scheduler = team.scheduler
+        unfinished = [one for one in team.started if not one.actor.is_done]
+        forgotten = [one for one in team.started if one.actor.is_done and not one.is_awaited and one.polls == scheduler.polls]
+        steps = len(recording.boundaries)
+        was_running, recording.running = recording.running, True
+        with suppress(Crash, Runaway):  # the handler's caller asks the recording
+            scheduler.give_last_turns()
+        recording.running = was_running
+        left = [one for one in unfinished if not one.actor.is_done or len(recording.boundaries) > steps]
+        if not (guard.is_disturbed or recording.is_moot or scheduler.error):
+            for one in (*forgotten, *left):
+                guard.note_left(one.work, one.where)
+        scheduler.error = Crash()
+        self._teams = {key: one for key, one in self._teams.items() if one is not team}
+        for one in team.started:
+            job = one.work if isinstance(one.work, Job) else one.work.run
+            if not one.ended.acquire(timeout=LAST_TURN_S) and isinstance(job, Job):
+                job.end()
+            if isinstance(one.work, threading.Thread) and one.work.ident is not None:
+                one.work.join(LAST_TURN_S if one.actor.is_done else 0.0)
+
+
+def _finish(team: _Team, started: _Started) -> None:
+    team.scheduler.finish(started.actor)
+    started.ended.release()
+
+
+def _is_free(pool: ThreadPoolExecutor, ahead: list[Actor]) -> bool:
+    """Returns whether the pool has a thread for the job behind those ``ahead``."""
+    ahead[:] = [actor for actor in ahead if not actor.is_done]
+    return len(ahead) < len(pool._threads)
+
+
+def _callers() -> Iterator[FrameType]:
+    return (frame for frame in frames_from(sys._getframe(1)) if frame.f_code.co_filename not in _WRAPPERS)
