@@ -20,6 +20,8 @@ __all__ = ["INVARIANT", "WORK", "By", "Comparison", "Harm", "How", "is_harm"]
 
 WORK, INVARIANT = "the work", "the invariant"
 """What is harmed, if that is no table, call or event."""
+_REFUSAL = "a refusal"
+"""What is missing if two calls succeed, although only one of them may."""
 _OUTSIDE = ("call ", "event ")
 _NUMBER = re.compile(r"-?\d+(\.\d+)?")
 
@@ -123,7 +125,13 @@ class Comparison(NamedTuple):
     masks: Masks
 
     def harms(self, differences: Iterable[Difference]) -> set[Harm]:
-        return {Harm((one.table,), column, how) for one in differences for column, how in self._changes(one)}
+        harms = set()
+        for one in differences:
+            if one.missing == ((_REFUSAL,),):  # whichever of two calls it was
+                harms.add(Harm((_REFUSAL,), "", How.LOST))
+            else:
+                harms |= {Harm((one.table,), column, how) for column, how in self._changes(one)}
+        return harms
 
     def _changes(self, difference: Difference) -> Iterator[tuple[str, How]]:
         """Yields each column that is harmed, or an empty name for whole rows. One does not make up for another: a mail that
