@@ -83,3 +83,25 @@ def test_django_s_smtp_backend_can_be_named_outright(lite, port):
         """,
     )
     assert lite.check("mails:welcome", "--budget", "8") == ["call_without_key"]
+
+
+def test_django_s_mail_is_noted_whatever_its_settings_name(lite):
+    lite.write(
+        "mails.py",
+        """
+        import django
+        from django.conf import settings
+        from django.core import mail
+
+        BACKEND = "django.core.mail.backends.dummy.EmailBackend"
+        has_mailers = django.VERSION >= (6, 1)
+        mailers = dict.fromkeys(("default", "bulk"), {"BACKEND": BACKEND})
+        settings.configure(**({"MAILERS": mailers} if has_mailers else {"EMAIL_BACKEND": BACKEND}))
+
+        def welcome():
+            mail.send_mail("Welcome", "Hello", None, ["anna@example.com"])
+            mail.send_mail("News", "Hello", None, ["anna@example.com"], **({"using": "bulk"} if has_mailers else {}))
+        """,
+    )
+    assert lite.check("mails:welcome", "--budget", "8") == ["call_without_key"]
+    assert all(subject in str(lite.report["findings"]) for subject in ("Welcome", "News"))

@@ -92,7 +92,12 @@ def send_django_mail_by_smtp(put: Put) -> None:
     from django.core import mail
     from django.core.mail.backends.smtp import EmailBackend
 
-    def get_connection(backend: str | None = None, fail_silently: bool = False, **_: object) -> EmailBackend:
-        return EmailBackend(host="localhost", username="", use_tls=False, use_ssl=False, fail_silently=fail_silently)
+    def connect(fail_silently: bool = False, **_: object) -> EmailBackend:
+        """With an alias, Django 6.1 reads none of the older settings, which ``MAILERS`` forbids."""
+        return EmailBackend(
+            alias="default", host="localhost", username="", use_tls=False, use_ssl=False, fail_silently=fail_silently
+        )
 
-    put(mail, "get_connection", get_connection)
+    put(mail, "get_connection", lambda backend=None, *arguments, **options: connect(*arguments, **options))
+    if (mailers := getattr(mail, "mailers", None)) is not None:
+        put(mailers, "create_connection", lambda alias, _deprecated_kwargs=None: connect(**(_deprecated_kwargs or {})))
