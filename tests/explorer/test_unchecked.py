@@ -124,3 +124,14 @@ def test_the_page_sets_code_as_code_and_text_as_text():
     page = as_page("shop", [Report("case", 1, 1, 1, (one,), 1, 0, True, (text,), unchecked=(one,))])
     assert ("`" in page, "<b>" in page) == (False, False)
     assert page.count("write <code>&lt;b&gt;x&lt;/b&gt;</code>") == 3
+
+
+def test_a_table_with_too_many_rows_could_not_be_checked():
+    def many(db):
+        db.execute("create table large (n)")
+        db.executemany("insert into large values (?)", [(n,) for n in range(10_001)])
+
+    report = explore(served(pages_after_an_error), [ONE], start=many)
+    (reason,) = report.unchecked
+    assert (report.name, report.findings) == ("shop", ())
+    assert (reason.cause, reason.ending) == (Cause.TOO_MANY_ROWS, ("large has more than 10,000 rows",))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Set
 
 from bothends.explorer.databases.saved_states import ROWS_MAX, SavedState, quoted, texts
+from bothends.explorer.databases.snapshots import check_size
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["names_of_tables", "tables"]
@@ -31,7 +32,7 @@ def names_of_tables() -> Steps[set[Name]]:
 
 
 def tables(saved_state: SavedState, ours: Set[Name]) -> Steps[None]:
-    """Reads all rows of all tables that are not ``ours``. Raises ValueError for a table of more than ``ROWS_MAX`` rows."""
+    """Reads all rows of all tables that are not ``ours``. Raises TooManyRows for a table of more than ``ROWS_MAX`` rows."""
     found = yield Sql(_TABLES)
     shown: dict[int, tuple[str, dict[int, int]]] = {}
     for oid, schema, table in found.rows:
@@ -40,8 +41,7 @@ def tables(saved_state: SavedState, ours: Set[Name]) -> Steps[None]:
         name = table if schema == "public" else f"{schema}.{table}"
         columns = (yield Sql(_COLUMNS, {"table": oid})).rows
         rows = yield Sql(f"select * from {quoted(schema)}.{quoted(table)} limit {ROWS_MAX + 1}")
-        if len(rows.rows) > ROWS_MAX:
-            raise ValueError(f"the explorer compares whole tables, and {name} has more than {ROWS_MAX} rows")
+        check_size(name, rows.rows)
         saved_state.put(name, [row[0] for row in columns], map(texts, rows.rows))
         saved_state.given_out.update((name, place) for place, row in enumerate(columns) if row[1])
         shown[oid] = name, {row[2]: place for place, row in enumerate(columns)}

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bothends.explorer.databases.saved_states import ROWS_MAX, SavedState, quoted, texts
+from bothends.explorer.databases.snapshots import check_size
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["tables"]
 
 
 def tables(saved_state: SavedState) -> Steps[None]:
-    """Reads all rows of all tables except those of bothends. Raises ValueError for a table of more than ``ROWS_MAX`` rows."""
+    """Reads all rows of all tables except those of bothends. Raises TooManyRows for a table of more than ``ROWS_MAX`` rows."""
     found = yield Sql(
         "select name, sql from sqlite_master where type = 'table' and name not like 'bothends\\_%' escape '\\'"
         " and name not like 'sqlite\\_%' escape '\\' order by 1"
@@ -19,8 +20,7 @@ def tables(saved_state: SavedState) -> Steps[None]:
     for name, definition in found.rows:
         columns = yield Sql(f"select name, type, pk from pragma_table_info({_literal(name)})")
         rows = yield Sql(f"select * from {quoted(name)} limit {ROWS_MAX + 1}")
-        if len(rows.rows) > ROWS_MAX:
-            raise ValueError(f"the explorer compares whole tables, and {name} has more than {ROWS_MAX} rows")
+        check_size(name, rows.rows)
         saved_state.put(name, [row[0] for row in columns.rows], map(texts, rows.rows))
         keys = [n for n, row in enumerate(columns.rows) if row[2]]
         if len(keys) == 1 and columns.rows[keys[0]][1].upper() == "INTEGER":
