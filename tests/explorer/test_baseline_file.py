@@ -142,6 +142,10 @@ def test_nothing_is_accepted_without_a_harm_and_a_reason(text):
         Wish.parse(text)
 
 
+def test_a_short_sentence_in_japanese_is_a_reason():
+    assert Wish.parse("all: 意図した動作").reason == "意図した動作"
+
+
 def test_a_wish_names_whole_words():
     wish = Wish.parse("POST pay.example:8080/charges doubled: the bank drops copies: it says so")
     assert wish.reason == "the bank drops copies: it says so"

@@ -44,7 +44,8 @@ class Entry:
 
 
 def is_reason(text: str) -> bool:
-    return len(text) >= REASON_MIN and any(character.isalpha() for character in text)
+    """Counts bytes, since a few characters of Chinese or Japanese are a sentence."""
+    return len(text.encode(errors="replace")) >= REASON_MIN and any(character.isalpha() for character in text)
 
 
 def read_baseline(path: Path, *, may_be_missing: bool = False) -> list[Entry]:
