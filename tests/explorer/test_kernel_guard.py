@@ -112,8 +112,10 @@ def refusal(folder):
 def test_a_call_whose_error_is_swallowed_reaches_nobody_and_is_told_with_its_line(lite, kind, code):
     with contextlib.closing(Mock(kind, lite.path)) as mock:
         lite.write("app.py", code, {"PORT": str(mock.port)} if mock.port else {})
-        text, line = refusal(lite)
-        assert not mock.was_reached()
+        try:
+            text, line = refusal(lite)
+        finally:
+            assert not mock.was_reached(), "the check has reached the mock"
         assert (text, line.endswith("# here")) == (f"a call to {mock.place}", True)
         run_plainly(lite)
         assert mock.was_reached()
@@ -275,6 +277,44 @@ def test_a_statement_can_be_cancelled_on_the_scratch_database(server):
         """,
     )
     assert (server.check("app:f", "--budget", "5"), server.report["guard"]) == ([], "kernel")
+
+
+@pytest.mark.parametrize(
+    ("start", "causes"),
+    [
+        ("_thread.start_new_thread(list, (work,))", ["real_call"]),
+        ("threading.Thread(target=list, args=[work], daemon=True).start()", []),
+    ],
+    ids=["of C", "of Python"],
+)
+def test_an_older_thread_of_a_library_sends_nothing_and_is_told(lite, tcp, start, causes):
+    """The thread has no line of the user's."""
+    code = f"""
+import _thread, itertools, threading
+asked, answered = os.pipe(), os.pipe()
+def start():
+    requests = iter(functools.partial(os.read, asked[0], 1), b"")
+    sockets = map(libc.socket, itertools.repeat(2), map(len, requests), itertools.repeat(0))
+    calls = map(libc.connect, sockets, itertools.repeat(inet({tcp.port})), itertools.repeat(16))
+    work = map(os.write, itertools.repeat(answered[1]), map(bytes, map(bool, map(str, calls))))
+    {start}
+start()
+def f():
+    os.write(asked[1], b"x")
+    os.read(answered[0], 1)
+    pay()
+"""
+    lite.write("app.py", "import functools" + C + code)
+    assert (lite.check("app:f", "--budget", "3"), tcp.was_reached()) == (causes, False)
+    assert f"a call to {tcp.place}" in str(lite.report["could_not_check"] or lite.report["notes"])
+    run_plainly(lite)
+    assert tcp.was_reached()
+
+
+def test_a_client_that_tries_only_once_is_told(lite, tcp):
+    once = "send = f\ndef f():\n    if libc.umask(0o17) != 0o17:  # state that no run resets\n        send()\n    pay()"
+    lite.write("app.py", WEBHOOK + once, {"PORT": str(tcp.port)})
+    assert (refusal(lite)[0], tcp.was_reached()) == (f"a call to {tcp.place}", False)
 
 
 def test_a_library_s_thread_sends_nothing_after_the_check(lite, tcp):

@@ -28,6 +28,7 @@ from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.jobs import job_of
 from bothends.service import Service
 from bothends.testing.callers import RefusingCaller, asking_through
+from bothends.testing.kernel.guard import KERNEL
 
 __all__ = ["BUDGET", "explore"]
 
@@ -158,7 +159,7 @@ def _search(
 
 
 def _scout(simulation: Simulation) -> None:
-    with _opened(simulation):
+    with KERNEL.passing_on(), _opened(simulation):
         simulation.run({})
 
 

@@ -15,7 +15,7 @@ import tempfile
 import threading
 import types
 from collections.abc import Callable, Coroutine, Generator, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -38,10 +38,13 @@ _TEMPORARY_FOLDERS = ("/tmp", "/var/tmp", "/usr/tmp")
 """Where C libraries keep temporary files, besides the folder of ``tempfile``."""
 _SQLITE_ENDINGS = (b"-wal", b"-shm", b"", b"-journal")
 """The files of an SQLite database. A reader writes the first two."""
+_KNOWN_THREADS = ("rdk:", "ZMQbg/", "grpc", "event_engine")
+"""Threads of Kafka's, ZeroMQ's and gRPC's clients. They reconnect by themselves, and Python's guard sees a handler's calls."""
 _DESCRIPTORS_MAX = 1_000
 """A filter has 4,096 instructions at most."""
 _PIPE_BYTES = 1 << 16
 _NAMES_MAX = 2
+_KEPT_MAX = 100
 _PATH_MAX = 4096
 _REFUSAL = re.compile(r"^refused (call|change|run) (\d+) ([0-9a-f]*)\n((?:(?!refused ).*\n)*)", re.MULTILINE)
 _FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
@@ -60,6 +63,10 @@ class Refusal:
     def where(self) -> Where | None:
         return next((frame for frame in self.stack if is_users(frame.file)), None)
 
+    @property
+    def has_users_work(self) -> bool:
+        return any(is_users(frame.file) or "/concurrent/futures/" in frame.file for frame in self.stack)
+
     def as_attempt(self, consumer: str = "", handler: Where | None = None) -> Attempt:
         return Attempt(self.action, self.text, _ADVICE, consumer, self.where or handler)
 
@@ -74,7 +81,10 @@ class KernelGuard:
         self._control: int | None = None
         self._refusals = -1
         self._report: Callable[[list[Attempt]], None] = lambda _: None
-        self._older_threads: set[int] = set()
+        self._background: set[int] = set()
+        """Older threads that are taken to work for themselves. An unknown thread of C may work for a handler."""
+        self._repeated: list[Refusal] = []
+        self._kept: list[Refusal] | None = None
         self._exemptions = threading.local()
 
     def start(self, pipe: tuple[int, int] | None = None, report: Callable[[list[Attempt]], None] | None = None) -> None:
@@ -150,7 +160,7 @@ class KernelGuard:
             self._control = control.detach()
         faulthandler.register(signal.SIGURG, pipe[1], all_threads=False)
         self._refusals = pipe[0]
-        self._older_threads = set(map(int, os.listdir("/proc/self/task"))) - {threading.get_native_id()}
+        self._background = set(_background_threads()) - {threading.get_native_id()}
         self.reason = ""
 
     def _send(self, verb: str, values: list[bytes] | None = None) -> None:
@@ -221,10 +231,22 @@ class KernelGuard:
 
     # What is refused
 
+    @contextmanager
+    def passing_on(self) -> Iterator[None]:
+        """Gives the block's refusals to the next guard too. A client that was refused in a trial run may not try again."""
+        self._kept = []
+        try:
+            yield
+        finally:
+            self._repeated, self._kept = self._kept, None
+
     def _collect(self, guard: OutsideGuard) -> None:
         attempts = []
-        for refusal in read_refusals(self._refusals):
-            if refusal.thread in self._older_threads and refusal.where is None:
+        refusals, self._repeated = [*self._repeated, *read_refusals(self._refusals)], []
+        if self._kept is not None:
+            self._kept += refusals[: _KEPT_MAX - len(self._kept)]
+        for refusal in refusals:
+            if refusal.thread in self._background and not refusal.has_users_work:
                 guard.note_unrelated(refusal.text)
             else:
                 guard.note(refusal.action, refusal.text, _ADVICE, refusal.where)
@@ -244,6 +266,14 @@ def _start_supervisor(rules: socket.socket, refusals: int) -> int:
     supervisor = os.posix_spawn(sys.executable, command, os.environ, file_actions=streams, setpgroup=0)
     seccomp.let_read(supervisor)
     return supervisor
+
+
+def _background_threads() -> Iterator[int]:
+    yield from filter(None, (thread.native_id for thread in threading.enumerate()))
+    for task in Path("/proc/self/task").iterdir():
+        with suppress(OSError):  # it has ended
+            if (task / "comm").read_text(errors="replace").startswith(_KNOWN_THREADS):
+                yield int(task.name)
 
 
 def read_refusals(pipe: int) -> list[Refusal]:
