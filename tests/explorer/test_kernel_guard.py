@@ -256,6 +256,13 @@ def test_logs_temporary_files_and_reports_are_written(lite):
     assert list(lite.path.glob("__pycache__/later.*.pyc"))
 
 
+def test_bytecode_may_have_a_folder_of_its_own(lite):
+    lite.write("later.py", "")
+    code = "import sys\nsys.dont_write_bytecode = False\nsys.pycache_prefix = 'pyc'\ndef f():\n    import later\n    pay()"
+    lite.write("app.py", C + code)
+    assert lite.check("app:f", "--budget", "3") == [], lite.report
+
+
 def test_a_debugger_works(lite):
     code = "import pdb, sys\ndef f():\n    answer = 42\n    pdb.Pdb(stdout=sys.stderr).set_trace()\n    pay()"
     lite.write("app.py", C + code)

@@ -252,7 +252,7 @@ class OutsideGuard:
 
     def _change(self, path: Any) -> None:
         name = os.path.realpath(os.fsdecode(path))
-        if not (name.startswith(("/dev/", "/proc/")) or self.is_temporary(name) or "__pycache__" in name or is_logging()):
+        if not (name.startswith(("/dev/", "/proc/")) or self.is_temporary(name) or _is_bytecode(name) or is_logging()):
             kind = "folder" if os.path.isdir(name) else "file"
             self.refuse(Action.WRITE, f"a change of the {kind} {os.fsdecode(path)}", _RECORDED)
 
@@ -378,6 +378,11 @@ def _asking() -> Where | None:
         if ours or "site-packages" in file or _POOLS in file:
             return None
     return None
+
+
+def _is_bytecode(resolved: str) -> bool:
+    prefix = sys.pycache_prefix
+    return "__pycache__" in resolved or (prefix is not None and f"{resolved}/".startswith(f"{os.path.realpath(prefix)}/"))
 
 
 def is_logging() -> bool:
