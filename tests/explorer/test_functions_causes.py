@@ -143,3 +143,23 @@ def test_a_mapping_of_a_library_is_put_back_without_emptying_it(lite):
                 seen[7] = True
     """
     assert causes_of(lite, code) == ["memory"], lite.report
+
+
+def test_what_an_orm_learns_about_its_models_survives_a_crash(lite):
+    code = """
+        from sqlalchemy import Column, ForeignKey, Integer, create_engine
+        from sqlalchemy.orm import Session, declarative_base, relationship
+        Base, engine = declarative_base(), create_engine("sqlite:///shop.db")
+        class Order(Base):
+            __tablename__ = "orders"
+            id = Column(Integer, primary_key=True)
+        class Unsent(Base):
+            __tablename__ = "unsent"
+            id = Column(ForeignKey("orders.id"), primary_key=True)
+            order = relationship(Order, backref="unsent")
+        def f():
+            with Session(engine) as session:
+                assert len(session.get(Order, 7).unsent) < 2
+            sql("insert into unsent values (7) on conflict do nothing")
+    """
+    assert causes_of(lite, code) == [], lite.report

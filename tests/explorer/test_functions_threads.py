@@ -102,6 +102,11 @@ WRONG = {
     "a job without a mark": ("with ThreadPoolExecutor() as pool: pool.submit(beat).result(5)", ["no_mark"]),
 }
 COROUTINES = {
+    "a timeout within a sleep": """
+        try:
+            await asyncio.wait_for(asyncio.sleep(10), 1)
+        except TimeoutError:
+            outside.put_state("7")""",
     "sleeps side by side": """
         await asyncio.wait_for(asyncio.gather(*(asyncio.sleep(4) for _ in range(5))), 5)
         outside.put_state("7")""",

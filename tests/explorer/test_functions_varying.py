@@ -26,6 +26,12 @@ def test_a_lost_write_is_found_whatever_the_column_held(lite, kind, rows):
     assert causes_of(lite, LOSES.format(new=new), tables=tables) == ["swallowed"], lite.report
 
 
+@pytest.mark.parametrize("column", ["updated_at", "last_seen"])
+def test_a_time_of_the_last_touch_may_stay_old(lite, column):
+    tables = f"create table pictures (name text primary key, {column}); insert into pictures values ('anna', 1600000000.5)"
+    assert causes_of(lite, LOSES.format(new="time.time()").replace("file", column), tables=tables) == [], lite.report
+
+
 def test_an_older_token_is_told_from_a_new_one(lite):
     tables = f"create table pictures (name text primary key, file); insert into pictures values ('anna', '{'5a' * 16}')"
     assert causes_of(lite, LOSES.format(new="secrets.token_hex()[:32]"), tables=tables) == ["swallowed"]

@@ -8,6 +8,7 @@ are compared all the same (``constants.py``).
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
@@ -50,6 +51,11 @@ ROWS_MAX = 10_000
 """Largest number of rows of one table that are compared."""
 DEAD, WAITING, ERRORS = "dead letters", "waiting keys", "errors"
 KEY, NO_KEY = "idempotency key", "none"
+_TOUCHED = re.compile(
+    r"(updated|modified|changed|accessed|seen|heartbeat|last_?(update|login|used|active|activity|access))(_?(at|on|time|date))?$",
+    re.IGNORECASE,
+)
+"""Columns that only say when a row was last touched. Code rightly goes on if it cannot write one."""
 
 Row = tuple[str, ...]
 
@@ -199,7 +205,11 @@ def masks_of(
             known[place] = ids
     of_users = [one for one in sorted(varying) if not one[0].startswith(("call ", "event "))]
     steady = [one for one in of_users if is_steady(first.column(*one), second.column(*one))]
-    constants = {one: Constants(_values(start, *one), _values(first, *one), _values(second, *one)) for one in of_users}
+    constants = {
+        (name, place): Constants(*(_values(one, name, place) for one in (start, first, second)))
+        for name, place in of_users
+        if not _TOUCHED.search(first.columns[name][place])
+    }
     return Masks(frozenset(varying | given_out), frozenset(varying), known, steady, constants, repeat)
 
 

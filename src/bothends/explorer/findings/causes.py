@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
 from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, Difference, Masks
+from bothends.explorer.databases.unstable_values import date_in
 from bothends.explorer.files.changes import only_files_are_doubled
 from bothends.explorer.findings.attempts import Attempts, attempts_at, commits_in, subject_named, subjects_of
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
@@ -354,6 +356,7 @@ def of_attempts(evidence: Evidence) -> Cause | None:
     return Cause.BEFORE_COMMIT if deletes else Cause.FAILS_AGAIN
 
 
+_IF_NEW = re.compile(r"\b(conflict|ignore|replace|exists)\b", re.IGNORECASE)
 _ERRORS_MAX = 5
 """Errors in a run after which a refusal is no longer the cause: the request has expired while it kept failing."""
 _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
@@ -434,7 +437,7 @@ def _of_loss(evidence: Evidence) -> Cause | None:
 
 
 def _of_repetition(evidence: Evidence) -> Cause:
-    if any(_has_masked_identity(evidence.masks, d) for d in evidence.verdict.differences):
+    if any(_has_masked_identity(evidence, d) for d in evidence.verdict.differences):
         return Cause.NEW_IDENTITY
     if remembers(evidence):
         return Cause.MEMORY
@@ -459,18 +462,27 @@ def _commits_apart(evidence: Evidence) -> bool:
 
 
 def remembers(evidence: Evidence) -> bool:
-    """Returns whether what differs depends on the process's memory: in this run, unless a crash has cleared that anyway, or in
-    one with a plain copy."""
+    """Returns whether what differs depends on the process's memory: in a run with a plain copy of the first or the struck
+    message, or in this one, unless a crash has cleared the memory anyway."""
     if evidence.consumer not in evidence.remembering:
         return False
     trials = evidence.trials
     subjects = {subject_named(one.table) for one in evidence.verdict.differences}
-    copy = trials.with_copy(evidence.consumer, "" if evidence.struck is None else evidence.struck.message)
+    for message in ("", "" if evidence.struck is None else evidence.struck.message):
+        if trials.depends_on_memory(trials.with_copy(evidence.consumer, message), subjects):
+            return True
     has_died = any(one.kind == "dies" for one in evidence.ending.recording.occurrences)
-    return trials.depends_on_memory(copy, subjects) or (not has_died and trials.depends_on_memory(evidence.ending, subjects))
+    return not has_died and trials.depends_on_memory(evidence.ending, subjects)
 
 
-def _has_masked_identity(masks: Masks, difference: Difference) -> bool:
-    """Returns whether there are too many rows in a table with values that differ on each run, such as random ids."""
-    varies = any(table == difference.table for table, _ in masks.varying)
-    return varies and len(difference.surplus) > len(difference.missing)
+def _has_masked_identity(evidence: Evidence, difference: Difference) -> bool:
+    """Returns whether there are too many rows in a table with values that differ on each run, such as random ids. A time only
+    counts if the code looks for an equal row: most just say when a row was made."""
+    places = [place for table, place in evidence.masks.varying if table == difference.table]
+    if not places or len(difference.surplus) <= len(difference.missing):
+        return False
+    usual = evidence.undisturbed
+    steps = (b for b in usual.recording.boundaries if subject_named(difference.table) in subjects_of([b]))
+    if any(not is_effect(b) or _IF_NEW.search(b.text) for b in steps):
+        return True
+    return not all(date_in(value) for place in places for value in usual.saved_state.column(difference.table, place).values)

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from bothends.explorer.databases.saved_states import DEAD, ERRORS, WAITING, Difference, Masks, Row, SavedState
+from bothends.explorer.databases.saved_states import DEAD, ERRORS, MASKED, WAITING, Difference, Masks, Row, SavedState
 from bothends.explorer.world.report_values import shown
 from bothends.telemetry.logs import one_line
 
@@ -163,6 +163,8 @@ class Comparison(NamedTuple):
 
     def _falls_short(self, table: str, name: str, expected: Counter[str], found: Counter[str]) -> bool:
         """Returns whether a column has kept the values of the start, or its numbers have only gone a part of the way."""
+        if expected.keys() == {MASKED} and not any(MASKED in value for value in found):  # the run's own value is not there
+            return True
         columns = self.start.columns.get(table, ())
         if name not in columns or columns != self.reference.columns.get(table):
             return False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 
@@ -14,6 +15,8 @@ from bothends.explorer.world.meetings import Forgetting
 __all__ = ["Trials"]
 
 _GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
+_UNSET = re.compile(r"\b(Attribute|Name|Type|Key|Runtime)Error\b")
+"""What code raises if it misses something that was set when its process started."""
 
 
 @dataclass(slots=True)
@@ -47,7 +50,7 @@ class Trials:
         other = self._forgetting.get(tuple(plan.items())) or self.run(Forgetting(plan))
         if Fault.DUPLICATE in plan.values():  # many failing runs ask for that one
             self._forgetting[tuple(plan.items())] = other
-        if other.runaway or len(other.recording.given_up) > len(ending.recording.given_up):
+        if other.runaway or any(_UNSET.search(dead.error) for dead in other.recording.given_up.values()):
             return False
         differing = self.differing(ending, other) or self.differing(other, ending)
         return bool(differing & subjects if subjects else differing)

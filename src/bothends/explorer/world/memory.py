@@ -215,7 +215,7 @@ class Memory:
                 self.lasting.append(name)
         elif type(value).__module__ in self._roots or isinstance(value, _PLAIN):
             yield from self._object(name, value)
-        elif isinstance(value, MutableMapping | MutableSequence | MutableSet | deque) and not hasattr(value, "close"):
+        elif isinstance(value, MutableMapping | MutableSequence | MutableSet | deque) and not _is_machinery(value):
             yield from self._collection(name, value)
 
     def _hold(self, name: str, owner: Any, held: Mapping[Any, Any], put: Callable[[Any, Any], None]) -> None:
@@ -287,6 +287,12 @@ def _framework_attributes(kind: type[Any]) -> frozenset[str]:
     functions = [part for base in theirs for part in vars(base).values() if isinstance(part, FunctionType)]
     assigned = {step.argval for one in functions for step in dis.get_instructions(one) if step.opname == "STORE_ATTR"}
     return frozenset({*members, *assigned})
+
+
+def _is_machinery(collection: object) -> bool:
+    """Returns whether a library's collection is a part of its own workings, which would not fit the rest if it were put back:
+    a connection, or what an ORM has learnt about a model."""
+    return hasattr(collection, "close") or type(collection).__module__.startswith("sqlalchemy.")
 
 
 def _slots(kind: type[Any]) -> Iterable[str]:

@@ -14,6 +14,8 @@ __all__ = ["Sleeps"]
 
 _PATIENCE_S = 1.0
 """Real seconds after which a sleep ends although another task still works."""
+_TIMEOUT_ROUNDS = 3
+"""Rounds of the event loop in which a timeout that has run out during a sleep cancels it."""
 _BETWEEN_TASKS = tuple(
     os.path.join(os.path.dirname(asyncio.__file__), f"{name}.py") for name in ("locks", "queues", "tasks", "taskgroups")
 )
@@ -44,6 +46,8 @@ class Sleeps:
         finally:
             del self._due_s[task]
         self._forward(due_s - self._passed_s())
+        for _ in range(_TIMEOUT_ROUNDS if seconds > 0 else 0):
+            await self._pass_on()
 
     def _is_behind(self, due_s: float) -> bool:
         return any(self._due_s.get(task, due_s) < due_s for task in asyncio.all_tasks())
