@@ -17,6 +17,7 @@ import sqlite3
 import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, date, datetime, tzinfo
@@ -53,6 +54,7 @@ class Clock:
         self._reading_s = _READING_S
         self.plain = sqlite3.Connection(":memory:", check_same_thread=False)
         """A connection with SQLite's original functions."""
+        weakref.finalize(self, self.plain.close)
 
     def now_s(self) -> float:
         self._passed_s += self._reading_s

@@ -19,14 +19,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from types import FrameType, ModuleType
-from typing import Any
+from typing import Any, Protocol
 
-from bothends.explorer.databases.connections import Scene
 from bothends.explorer.world.boundaries import Crash
-from bothends.explorer.world.recorder import Runaway
+from bothends.explorer.world.clock import Clock
+from bothends.explorer.world.recorder import Recording, Runaway
 from bothends.explorer.world.scheduler import LAST_TURN_S, Actor, Scheduler, Until, frames_from
 from bothends.testing import clients, leftovers
-from bothends.testing.guard import Where, is_users
+from bothends.testing.guard import OutsideGuard, Where, is_users
 from bothends.testing.leftovers import Job
 from bothends.testing.patches import replacing
 
@@ -36,6 +36,13 @@ _STANDARD = sysconfig.get_path("stdlib")
 _PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
 _WRAPPERS = (__file__, clients.__file__, leftovers.__file__)
 _POOLS = "/concurrent/futures/"
+
+
+class Scene(Protocol):
+    recording: Recording
+    """That of the current run."""
+    clock: Clock
+    guard: OutsideGuard
 
 
 @dataclass(eq=False, slots=True)
