@@ -260,6 +260,19 @@ def test_the_code_of_a_django_project_in_a_folder_of_its_own_is_checked(lite, ar
     assert place(lite) == "backend/shop/models.py"
 
 
+@pytest.mark.parametrize("row", ["Order.objects.create(cents=5, paid=False)", "first()"], ids=["method", "function"])
+def test_a_name_takes_no_row_from_the_real_database(lite, row):
+    (lite.path / "shop").mkdir()
+    lite.write("settings.py", SETTINGS, {"INSTALLED_APPS = [": 'INSTALLED_APPS = ["shop", '})
+    lite.write("manage.py", DJANGO["manage.py"])
+    lite.write(
+        "shop/models.py", DJANGO["shop/models.py"], {"class Order": "first = lambda: Order.objects.first()\nclass Order"}
+    )
+    before = lite.rows()
+    assert "first argument of --call" in error_of(lite, f"shop.models:{row}.add_fee", "--call", "5")
+    assert lite.rows() == before
+
+
 # Applications
 
 FLASK = """
@@ -335,6 +348,40 @@ def test_a_request_that_does_not_get_through_says_why(shop, name, call, said):
     shop.write("app.py", f"{FLASK}    app = create_app()")
     shop.check(f"app:{name}", "--call", call)
     assert said in reason(shop)
+
+
+VIEWS = """
+    from fastapi import FastAPI
+    from common import take
+
+    app = FastAPI()
+
+    @app.post("/book")
+    def book(room: int, start: int):
+        take()
+
+    @app.post("/grant")
+    def grant(scope: str = "all", user: int = 1, days: int = 1):
+        take()
+"""
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["app:take(2)"],
+        ["app:take()", "--call", "2"],
+        ["app:take", "--then", "app:take()"],
+        ["app:grant()", "--call=POST /grant"],
+    ],
+    ids=["arguments", "call", "then", "view"],
+)
+def test_parentheses_behind_a_name_do_not_run_the_work_for_real(shop, arguments):
+    shop.write("app.py", VIEWS)
+    before = shop.rows()
+    said = error_of(shop, *arguments)
+    assert shop.rows() == before
+    assert "without parentheses" in said
 
 
 ROUTES = """

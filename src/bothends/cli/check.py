@@ -113,7 +113,7 @@ def check(
     options["rehearse"] = not _owns_process()
     options |= {"baseline": baseline, "accept": accept or [], "prune": prune}
     names = Names()
-    if (named := names.code(name)) is None:
+    if (named := names.code(name, calls or [])) is None:
         if calls or answers or then or within or user:
             raise output.WrongUse(
                 f"--call, --answer, --then, --within and --user are for a function; write {name.partition(':')[0]}:NAME"

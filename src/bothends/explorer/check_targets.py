@@ -18,16 +18,19 @@ from bothends.errors import ConfigError
 from bothends.explorer.cases import Case, cases_in
 from bothends.explorer.exploration import BUDGET, explore
 from bothends.explorer.findings.reports import Report
-from bothends.explorer.functions.callables import is_command, is_task, method_of, plain_function
+from bothends.explorer.functions.applications import is_view
+from bothends.explorer.functions.callables import is_command, is_model, is_task, method_of, plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.layouts import explaining, module_named
 from bothends.explorer.functions.plain_caller import Caller
-from bothends.explorer.functions.samples import Arguments, parsed
+from bothends.explorer.functions.samples import Arguments, Request, parsed, sample_of
 from bothends.explorer.world.frameworks import framework_of
 from bothends.service import Service
 
 __all__ = ["Named", "Names", "cases_of", "check"]
+
+_AS_ARGUMENT = "name Class.method, and give the instance as the first argument of --call"
 
 
 class Named(NamedTuple):
@@ -37,20 +40,22 @@ class Named(NamedTuple):
 
 class Names:
     """Finds code by names such as ``module:Class.method`` and ``module:create_app().cli``. A factory is called once, however
-    many names have it. All methods raise ConfigError."""
+    many names have it. That call is not guarded, so what looks like the work itself is refused before it runs. All methods
+    raise ConfigError."""
 
     def __init__(self) -> None:
         self._made: dict[tuple[ModuleType, str], object] = {}
 
-    def code(self, name: str) -> Named | None:
-        """Returns None if the name is that of an application with services."""
+    def code(self, name: str, calls: Sequence[str] = ()) -> Named | None:
+        """Returns None if the name is that of an application with services. ``calls`` are the texts of ``--call``."""
         place, _, attribute = name.partition(":")
         if not attribute:
             return None
         module = module_named(place, f"APP {name!r}")
         if module.__name__.rpartition(".")[2] == "manage" and has_django() and not hasattr(module, attribute.partition(".")[0]):
             return _management_command(attribute)
-        found = self._value(_tree(name), module)
+        tree = _tree(name)
+        found = self._application(tree, module, calls) if isinstance(tree, ast.Call) else self._value(tree, module)
         return Named(found, module) if is_code(found) and not isinstance(found, Service) else None
 
     def caller(self, named: Named, calls: Sequence[str], user: str | None, within: str | None) -> Caller:
@@ -92,24 +97,41 @@ class Names:
         maker = Caller(make, [parsed(", ".join(map(ast.unparse, arguments)), None, module, "--within")])
         return maker, module
 
+    def _application(self, call: ast.Call, module: ModuleType, calls: Sequence[str]) -> object:
+        """Only the name of an application ends with a call."""
+        has_requests = any(isinstance(sample_of(one), Request) for one in calls)
+        if not has_requests or is_view(factory := self._value(call.func, module)):
+            raise ConfigError(
+                f"{ast.unparse(call)} would really run, outside the check; name {ast.unparse(call.func)} without parentheses, "
+                f"and give any arguments with --call. If it makes an application, give a request: --call 'POST /pay'"
+            )
+        return self._product(factory, call, module)
+
+    def _product(self, factory: Any, call: ast.Call, module: ModuleType) -> object:
+        text = ast.unparse(call)
+        if (module, text) not in self._made:
+            given = _literals(call)
+            with explaining(text):
+                self._made[module, text] = factory(*given.positional, **given.named)
+        if is_model(type(self._made[module, text])):
+            raise ConfigError(f"{text} is a row, which each attempt must read anew from the check's copy; {_AS_ARGUMENT}")
+        return self._made[module, text]
+
     def _value(self, node: ast.expr, module: ModuleType) -> Any:
         text = ast.unparse(node)
         if isinstance(node, ast.Call):
-            if (module, text) not in self._made:
-                factory = self._value(node.func, module)
-                given = _literals(node)
-                with explaining(text):
-                    self._made[module, text] = factory(*given.positional, **given.named)
-            return self._made[module, text]
+            if inspect.ismethod(factory := self._value(node.func, module)):  # such as Order.objects.create
+                raise ConfigError(f"{text} would really run, outside the check; {_AS_ARGUMENT}")
+            return self._product(factory, node, module)
         if not isinstance(node, ast.Attribute | ast.Name):
             raise ConfigError(f"{text} is no name; write module:function, module:Class.method or 'module:create_app()'")
         owner = self._value(node.value, module) if isinstance(node, ast.Attribute) else module
         name = node.attr if isinstance(node, ast.Attribute) else node.id
-        if getattr(owner, name, None) is None:
+        if (found := getattr(owner, name, None)) is None:
             there = ", ".join(_names_in(owner if isinstance(owner, type) else module)) or "none"
             place = owner.__name__ if isinstance(owner, type) else "it"
             raise ConfigError(f"{module.__name__} has no Service or function named {text!r}; {place} has {there}")
-        return method_of(owner, name) if isinstance(owner, type) else getattr(owner, name)
+        return method_of(owner, name) if isinstance(owner, type) else found
 
 
 def _tree(name: str) -> ast.expr:
@@ -124,10 +146,8 @@ def _literals(call: ast.Call) -> Arguments:
         named = {str(one.arg): ast.literal_eval(one.value) for one in call.keywords}
         return Arguments(tuple(map(ast.literal_eval, call.args)), named)
     except (TypeError, ValueError) as error:
-        raise ConfigError(
-            f"the arguments of {ast.unparse(call)} are no literals; put text in quotes, or name Class.method and give the "
-            f"instance as the first argument of --call"
-        ) from error
+        wrong = f"the arguments of {ast.unparse(call)} are no literals"
+        raise ConfigError(f"{wrong}; put text in quotes, or {_AS_ARGUMENT}") from error
 
 
 def _words(text: str) -> Arguments:

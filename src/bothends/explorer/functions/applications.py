@@ -15,7 +15,7 @@ from bothends.explorer.functions.callables import is_users_function
 from bothends.explorer.functions.django_requests import django_application, has_django
 from bothends.testing.guard import is_users
 
-__all__ = ["application_of", "parts_of", "protocol_of"]
+__all__ = ["application_of", "is_view", "parts_of", "protocol_of"]
 
 _PARTS_MAX = 200_000
 """Largest number of objects that are looked at behind one application."""
@@ -74,6 +74,11 @@ def application_of(views: Sequence[object]) -> Any:
     objects = [one for one in gc.get_objects() if callable(one) and type(one) not in (FunctionType, MethodType)]
     kinds = {kind for kind, one in {type(one): one for one in objects}.items() if protocol_of(one)}
     return _outermost((one for one in reversed(objects) if type(one) in kinds), views)
+
+
+def is_view(code: object) -> bool:
+    """Returns whether an application is known to have ``code`` as a view. Django's are not known."""
+    return inspect.isfunction(code) and application_of([code]) not in (None, django_application)
 
 
 def _has_route(router: Any, view: object) -> bool:

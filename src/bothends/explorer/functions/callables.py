@@ -20,6 +20,7 @@ __all__ = [
     "functions_in",
     "is_command",
     "is_from",
+    "is_model",
     "is_task",
     "is_users_function",
     "method_of",
@@ -62,7 +63,7 @@ def method_of(owner: type[Any], name: str) -> Any:
     def call(*positional: Any, **named: Any) -> Any:
         if positional and isinstance(positional[0], owner):
             return getattr(positional[0], name)(*positional[1:], **named)
-        if hasattr(owner, "_default_manager") or hasattr(owner, "_sa_class_manager"):
+        if is_model(owner):
             raise TypeError(f"{owner.__name__}.{name} needs a row of {owner.__name__} as its first argument")
         try:
             inspect.signature(owner).bind()
@@ -72,6 +73,11 @@ def method_of(owner: type[Any], name: str) -> Any:
 
     setattr(call, _CLASS, owner)
     return call
+
+
+def is_model(kind: type[Any]) -> bool:
+    """Returns whether instances of ``kind`` are rows of Django or SQLAlchemy."""
+    return hasattr(kind, "_default_manager") or hasattr(kind, "_sa_class_manager")
 
 
 def class_of(code: object) -> type[Any] | None:
