@@ -350,6 +350,11 @@ def test_a_request_that_does_not_get_through_says_why(shop, name, call, said):
     assert said in reason(shop)
 
 
+def test_a_view_that_has_run_may_redirect_to_a_page_that_leads_back(shop):
+    shop.write("app.py", f"{FLASK}    app = create_app()", {'return "ok"': 'return redirect("/offer?next=/take")'})
+    assert shop.check("app:view", TAKE) == ["no_mark"], shop.report
+
+
 VIEWS = """
     from fastapi import FastAPI
     from common import take
@@ -364,6 +369,12 @@ VIEWS = """
     def grant(scope: str = "all", user: int = 1, days: int = 1):
         take()
 """
+
+
+@pytest.mark.parametrize(("name", "path"), [("book", "/book?room=1&start=2"), ("grant", "/grant")], ids=["wsgi", "asgi"])
+def test_one_parameter_with_a_protocols_name_makes_no_application(shop, name, path):
+    shop.write("app.py", VIEWS)
+    assert shop.check(f"app:{name}", "--call", f"POST {path}") == ["no_mark"], shop.report
 
 
 @pytest.mark.parametrize(

@@ -34,9 +34,10 @@ def protocol_of(value: object) -> Literal["wsgi", "asgi"] | None:
         return None
     code = getattr(inspect.unwrap(function), "__code__", function.__code__)
     names = [name.strip("_") for name in code.co_varnames[: code.co_argcount] if name != "self"]
-    if len(names) == 3 and (names[0] == "scope" or names[2] == "send"):
+    if len(names) == 3 and len({"scope", "receive", "send"}.intersection(names)) > 1:  # a view may well have one of them
         return "asgi"
-    return "wsgi" if len(names) == 2 and (names[0] == "environ" or names[1] in ("start_response", "start")) else None
+    is_wsgi = len(names) == 2 and (names[0] == "environ" or names[1] == "start_response" or names == ["env", "start"])
+    return "wsgi" if is_wsgi else None
 
 
 def parts_of(application: object) -> dict[int, Any]:

@@ -142,9 +142,11 @@ class WebCaller(Caller):
         return response.status < 400 and not self._leads_to_login(request, response)
 
     def _leads_to_login(self, request: Request, response: Response) -> bool:
-        """A login page is told where to return to."""
+        """A login page is told where to return to. So are other pages, to which a view leads after its work."""
         if self.is_django and response.location.startswith(f"{sys.modules['django.conf'].settings.LOGIN_URL}?"):
             return True
+        if self.function is not self.app and not self.entry.is_awaited:
+            return False
         returns = parse_qs(response.location.partition("?")[2]).get("next", ())
         return unquote(request.path.partition("?")[0]) in (unquote(urlsplit(one).path) for one in returns)
 
