@@ -79,10 +79,10 @@ def test_the_reports_of_a_finding(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert "units is 6 instead of 8" in (failure.text or "")
 
     page = html.read_text("utf-8")
-    assert page.count("<svg") == len(case["findings"])
-    assert "http" not in page.replace("http://www.w3.org/2000/svg", "")
-    for number, part in enumerate(page.split("<svg")[1:]):
-        ElementTree.fromstring("<svg" + part.partition("</svg>")[0] + "</svg>")
+    assert page.count("<ol") == len(case["findings"])
+    assert "http" not in page
+    for number, part in enumerate(page.split("<ol")[1:]):
+        ElementTree.fromstring("<ol" + part.partition("</ol>")[0] + "</ol>")
         assert "the process dies here" in part, number
 
 

@@ -126,6 +126,12 @@ def test_the_page_sets_code_as_code_and_text_as_text():
     assert page.count("write <code>&lt;b&gt;x&lt;/b&gt;</code>") == 3
 
 
+def test_the_page_has_the_whole_of_a_long_step():
+    text = f"update orders set {'cents = 1, ' * 20}paid = true"
+    one = Finding(Cause.NO_MARK, "shop", (), None, (Line("shop", text),), ())
+    assert text in as_page("shop", [Report("case", 1, 1, 1, (one,), 1, 0, True)])
+
+
 def test_a_table_with_too_many_rows_could_not_be_checked():
     def many(db):
         db.execute("create table large (n)")

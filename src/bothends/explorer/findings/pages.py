@@ -9,11 +9,8 @@ from html import escape
 from bothends.explorer.findings.reports import Finding, Report, baseline_lines, guard_line, reference_of, summary
 from bothends.explorer.findings.stories import Line, relative
 
-__all__ = ["as_page", "as_svg"]
+__all__ = ["as_page"]
 
-_ROW, _LANE, _TOP, _WIDTH = 22, 26, 16, 980
-_CHARACTER = 7.2
-_TEXT_MAX = 92
 _CODE = re.compile("`([^`]+)`")
 
 _STYLE = """
@@ -28,11 +25,17 @@ h1 { font-size: 1.5rem; } h2 { font-size: 1.2rem; margin-top: 2.5rem; } h3 { fon
 .quiet { color: var(--quiet); } .bad { color: var(--bad); } .good { color: var(--good); }
 .unchecked { color: var(--again); }
 code { font-family: ui-monospace, monospace; font-size: 0.92em; } dt { font-weight: 600; } dd { margin: 0 0 0.6rem; }
-.story { overflow-x: auto; } svg { font: 12px ui-monospace, monospace; } svg text { fill: var(--ink); }
-svg .lane { stroke: var(--line); stroke-width: 2; } svg .step { fill: var(--ink); } svg .fault { stroke: var(--bad);
-  stroke-width: 2.5; } svg .again { fill: var(--again); } svg .outcome { fill: var(--paper); stroke: var(--ink); }
-svg text.fault-text { fill: var(--bad); font-weight: 600; stroke: none; } svg text.again-text { fill: var(--again); }
-svg text.quiet { fill: var(--quiet); }
+.story { --gap: 1.2rem; font: 12px/20px ui-monospace, monospace; list-style: none; padding: 0; }
+.story li { position: relative; padding: 1px 0 1px calc(var(--lanes) * var(--gap) + 0.3rem); }
+.story li.actor { padding-left: calc(var(--lanes) * var(--gap) - 0.6rem); }
+.story li::before { content: ""; position: absolute; inset: 0 auto 0 0; width: calc(var(--lanes) * var(--gap));
+  background: linear-gradient(to right, transparent 4px, var(--line) 4px 6px, transparent 6px) 0 0 / var(--gap); }
+.story i { position: absolute; top: 6px; left: calc(var(--lane) * var(--gap)); width: 10px; height: 10px;
+  box-sizing: border-box; border-radius: 50%; background: currentColor; }
+.story .again { color: var(--again); } .story .outcome i { background: var(--paper); border: 1px solid; }
+.story .fault { color: var(--bad); font-weight: 600; }
+.story .fault i { border-radius: 0; scale: 1.3; clip-path: polygon(15% 0, 50% 35%, 85% 0, 100% 15%, 65% 50%, 100% 85%,
+  85% 100%, 50% 65%, 15% 100%, 0 85%, 35% 50%, 0 15%); }
 """
 
 
@@ -93,45 +96,20 @@ def _evidence(finding: Finding) -> Iterator[str]:
     if finding.where is not None:
         yield f"<p>at <code>{escape(relative(finding.where))}</code>, in <code>{escape(finding.where.function)}</code></p>"
     if finding.story:
-        yield f'<div class="story">{as_svg(finding)}</div>'
+        yield from _timeline(finding.story)
     yield "<dl><dt>in the end</dt>" if finding.ending else "<dl>"
     for ended in finding.ending:
         yield f"<dd><code>{escape(_unquoted(ended))}</code></dd>"
 
 
-def as_svg(finding: Finding) -> str:
-    """Draws the timeline: one lane for each process, with time from top to bottom."""
-    return "".join(_svg(finding.story, finding.title))
-
-
-def _svg(story: Sequence[Line], title: str) -> Iterator[str]:
-    actors = list(dict.fromkeys(line.actor for line in story if line.actor))
-    lanes = {actor: 14 + n * _LANE for n, actor in enumerate(actors)}
-    left = 14 + len(actors) * _LANE + 6
-    names = _TOP + len(actors) * 16
-    height = names + len(story) * _ROW + 10
-    yield (
-        f'<svg xmlns="http://www.w3.org/2000/svg" role="img" width="{_WIDTH}" height="{height}" '
-        f'viewBox="0 0 {_WIDTH} {height}"><title>{escape(title)}</title>'
-    )
-    for n, (actor, x) in enumerate(lanes.items()):
-        y = _TOP + n * 16
-        yield f'<path class="lane" d="M{x} {y + 4}V{height - 8}"/>'
-        yield f'<text class="quiet" x="{x + 6}" y="{y + 4}">{escape(actor)}</text>'
-    for n, line in enumerate(story):
-        yield from _row(line, lanes.get(line.actor), left, names + n * _ROW + _ROW // 2)
-    yield "</svg>"
-
-
-def _row(line: Line, x: int | None, left: int, y: int) -> Iterator[str]:
-    if x is not None and line.kind == "fault":
-        yield f'<path class="fault" d="M{x - 6} {y - 6}L{x + 6} {y + 6}M{x + 6} {y - 6}L{x - 6} {y + 6}"/>'
-    elif x is not None:
-        yield f'<circle class="{line.kind}" cx="{x}" cy="{y}" r="{5 if line.kind == "outcome" else 4}"/>'
-    text = _unquoted(line.text)
-    text = text if len(text) <= _TEXT_MAX else text[: _TEXT_MAX - 1] + "…"
-    styled = f' class="{line.kind}-text"' if line.kind in ("fault", "again") else ""
-    yield f'<text{styled} x="{left}" y="{y + 4}">{escape(text)}</text>'
-    if line.where is not None and line.kind != "fault":
-        at = left + max(len(text) + 2, 0) * _CHARACTER
-        yield f'<text class="quiet" x="{at:.0f}" y="{y + 4}">{escape(relative(line.where))}</text>'
+def _timeline(story: Sequence[Line]) -> Iterator[str]:
+    """Draws one lane for each process, with time from top to bottom. The text beside them wraps at any width."""
+    lanes = {actor: n for n, actor in enumerate(dict.fromkeys(line.actor for line in story if line.actor))}
+    yield f'<ol class="story" style="--lanes: {len(lanes)}">'
+    for actor, lane in lanes.items():
+        yield f'<li class="actor quiet" style="--lanes: {lane + 1}">{escape(actor)}</li>'
+    for line in story:
+        mark = f'<i style="--lane: {lanes[line.actor]}" role="img" aria-label="{escape(line.actor)}"></i>' if line.actor else ""
+        place = f' <span class="quiet">{escape(relative(line.where))}</span>' if line.where and line.kind != "fault" else ""
+        yield f'<li class="{line.kind}">{mark}{escape(_unquoted(line.text))}{place}</li>'
+    yield "</ol>"
