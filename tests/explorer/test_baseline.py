@@ -196,6 +196,26 @@ def test_a_call_that_is_accepted_as_stuck_hides_no_lost_mail(file):
     assert "call outside.mail lost by a crash" in harms(report), str(report)
 
 
+def sign_up_with_a_gift(*, asks_first):
+    if asks_first and sql("select 1 from users where name = 'bo'"):
+        raise ValueError("that name is taken")
+    outside.mail("bo")
+    sql("insert into users (name) values ('bo')")
+
+
+def test_a_repeat_that_is_accepted_as_stuck_hides_nothing_that_it_does_first(file):
+    assert check(lambda: sign_up_with_a_gift(asks_first=True), baseline=file, accept=ALL).ok
+    report = check(lambda: sign_up_with_a_gift(asks_first=False), baseline=file)
+    assert harms(report) == ["call outside.mail doubled by a repeat"], str(report)
+    assert any("outside.mail" in line for line in report.findings[0].ending)
+
+
+def test_a_race_that_is_accepted_as_stuck_hides_nothing_that_it_does_first(file):
+    accept = ["the work stuck: a second sign-up gets an error"]
+    report = check(lambda: sign_up_with_a_gift(asks_first=True), baseline=file, accept=accept)
+    assert "call outside.mail doubled by a race" in harms(report), str(report)
+
+
 def test_a_second_fault_is_tried_after_an_accepted_one(file):
     def give_up_at_the_third_attempt():
         if len(sql("select 1 from deliveries")) < 3:

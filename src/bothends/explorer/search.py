@@ -277,7 +277,7 @@ class Search:
         follows = (
             twice.harms if twice is not None and ends_like_one else frozenset()
         )  # wrong only if a repeat is meant to count
-        self.failed += self.ledger.note([self.assessor.of_meeting(evidence, follows)])
+        self.failed += self.ledger.note(self.assessor.of_meeting(evidence, follows))
 
     def _judge_meeting(self, reference: Ending, ending: Ending, masks: Masks) -> Verdict:
         verdict = judge(reference, ending, masks)

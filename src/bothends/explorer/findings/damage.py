@@ -8,7 +8,7 @@ or that counts as a new request, hides nothing that the fault has done.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Set
 from dataclasses import dataclass, field, replace
 from itertools import combinations_with_replacement
 from typing import NamedTuple
@@ -79,7 +79,7 @@ class Assessor:
         ending = evidence.ending
         by = _blame(evidence)
         repeats = list(self._repeats_in(ending.recording))
-        repeated = {harm.effect: harm for repeat in repeats for harm in repeat.harms}
+        repeated = _explained_by(repeats, ending)
         effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
         further = effects - repeated.keys()
         undone = None
@@ -94,21 +94,28 @@ class Assessor:
         if undone is not None:
             yield undone
         elif ending.runaway is not None:
-            behind = {one._replace(by=by) for one in self._lost_when_stuck(ending) if one not in repeated}
-            differences = evidence.masks.differences(evidence.undisturbed.saved_state, ending.saved_state)
-            yield Damage(narrowed(replace(evidence, verdict=Verdict(tuple(differences))), behind), behind, follows=harms)
+            behind = {repeated.get(effect, effect._replace(by=by)) for effect in self._effects_behind(ending)}
+            yield self._left_behind(evidence, behind, harms)
 
-    def of_meeting(self, evidence: Evidence, follows: Set[Harm] = frozenset()) -> Damage:
+    def of_meeting(self, evidence: Evidence, follows: Set[Harm] = frozenset()) -> Iterator[Damage]:
+        """Yields the damage of a race that has ended wrong."""
         by = _blame(evidence)
-        effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
-        return Damage(evidence, {effect._replace(by=by) for effect in effects}, follows=follows)
+        harms = {effect._replace(by=by) for effect in self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)}
+        yield Damage(evidence, harms, follows=follows)
+        if evidence.ending.runaway is not None:
+            repeat = self._copy_in_a_row(evidence.plan)
+            further = self._effects_behind(evidence.ending) - {harm.effect for harm in (repeat.harms if repeat else ())}
+            yield self._left_behind(evidence, {effect._replace(by=by) for effect in further}, harms)
 
     def in_a_row(self, meeting: Meeting) -> Repeat | None:
         """Returns the run with two equal calls in a row, if the meeting is between them and the second one has an effect."""
-        if not meeting.other.message.startswith(COPY):
-            return None
-        repeat = self._repeat((meeting.other.message.removeprefix(COPY),))
+        repeat = self._copy_in_a_row(meeting)
         return repeat if repeat is not None and repeat.harms and repeat.ending.runaway is None else None
+
+    def _copy_in_a_row(self, plan: Plan) -> Repeat | None:
+        if not isinstance(plan, Meeting) or not plan.other.message.startswith(COPY):
+            return None
+        return self._repeat((plan.other.message.removeprefix(COPY),))
 
     def _effects(self, verdict: Verdict, reference: Ending, masks: Masks) -> set[Harm]:
         """Returns the harms of a verdict, without what has caused them."""
@@ -121,11 +128,17 @@ class Assessor:
             effects.add(Harm((INVARIANT,), "", How.BROKEN))
         return effects
 
-    def _lost_when_stuck(self, ending: Ending) -> set[Harm]:
-        undisturbed = self.references.undisturbed
-        masks = self.references.masks
-        verdict = Verdict(tuple(masks.differences(undisturbed.saved_state, ending.saved_state)))
-        return {effect for effect in self._effects(verdict, undisturbed, masks) if effect.how is How.LOST}
+    def _effects_behind(self, stuck: Ending) -> set[Harm]:
+        """Returns what a run without an end has harmed besides."""
+        return self._effects(self._compare_states(stuck), self.references.undisturbed, self.references.masks)
+
+    def _left_behind(self, evidence: Evidence, harms: Set[Harm], stuck: Set[Harm]) -> Damage:
+        """Returns further ``harms`` of a run without an end. They get a story once ``stuck`` is accepted."""
+        return Damage(narrowed(replace(evidence, verdict=self._compare_states(evidence.ending)), harms), harms, follows=stuck)
+
+    def _compare_states(self, ending: Ending) -> Verdict:
+        """Returns the differences to the undisturbed run, also of a run without an end."""
+        return Verdict(tuple(self.references.masks.differences(self.references.undisturbed.saved_state, ending.saved_state)))
 
     def _undone(self, evidence: Evidence, repeat: Repeat, further: Set[Harm], by: By) -> Damage:
         """Returns what the run lacks of a whole repeat, apart from the ``further`` harms that the fault has done."""
@@ -167,7 +180,7 @@ class Assessor:
         masks = self.references.masks
         effects = self._effects(judge(undisturbed, ending, masks), undisturbed, masks)
         if ending.runaway is not None:
-            effects |= self._lost_when_stuck(ending)
+            effects |= self._effects_behind(ending)
         elif effects:  # the second call may write a time or a random value where the first does not
             masks = self.masks_for(plan, ending)
         return Repeat(ending, masks, {effect._replace(by=By.REPEAT) for effect in effects})
@@ -178,6 +191,12 @@ def narrowed(evidence: Evidence, harms: Set[Harm]) -> Evidence:
     tables = {table for harm in harms for table in harm.tables}
     verdict = evidence.verdict.only(lambda difference: difference.table in tables)
     return replace(evidence, verdict=replace(verdict, deadlock=verdict.deadlock and WORK in tables))
+
+
+def _explained_by(repeats: Iterable[Repeat], ending: Ending) -> dict[Harm, Harm]:
+    """Returns the harms of the repeats by their effects. A repeat that fails for ever explains no run that has ended."""
+    alike = (repeat for repeat in repeats if repeat.ending.runaway is None or ending.runaway is not None)
+    return {harm.effect: harm for repeat in alike for harm in repeat.harms}
 
 
 def _is_of_the_retry(effect: Harm, lacking: Verdict) -> bool:
