@@ -333,6 +333,19 @@ def test_a_library_s_thread_sends_nothing_after_the_check(lite, tcp):
     assert tcp.was_reached()
 
 
+def test_what_a_client_has_buffered_is_not_sent_at_exit(lite, tcp):
+    code = f"""
+import atexit
+held = connected(socket.AF_INET, inet({tcp.port}))
+atexit.register(lambda: (post(held), post(connected(socket.AF_INET, inet({tcp.port})))))
+def f(): pay()
+"""
+    lite.write("app.py", C + code)
+    assert (lite.check("app:f", "--budget", "3"), tcp.next_data(), tcp.was_reached()) == ([], b"", False)
+    run_plainly(lite)
+    assert (tcp.next_data(), tcp.next_data()) == (b"x", b"x")
+
+
 def test_a_kernel_whose_held_calls_a_signal_interrupts_refuses_too(lite, tcp):
     older = "from bothends.testing.kernel import seccomp\nseccomp._WAIT_KILLABLE_RECV = 1 << 30  # an unknown flag\n"
     lite.write("app.py", older + WEBHOOK, {"PORT": str(tcp.port)})

@@ -95,6 +95,18 @@ def test_in_the_command():
     assert not tcp.was_reached()
 
 
+def test_a_script_that_calls_the_command_can_connect_afterwards(lite, tcp):  # noqa: F811
+    script = f"""
+from bothends.cli import main
+with contextlib.suppress(SystemExit):
+    main(["check", "app:pay", "--budget", "3"])
+post(connected(socket.AF_INET, inet({tcp.port})))
+"""
+    lite.write("app.py", C)
+    lite.write("script.py", C + script)
+    assert ("guard: the kernel" in lite.run("script").stdout, tcp.was_reached()) == (True, True)
+
+
 def test_one_option_switches_the_rehearsal_either_way(lite, tcp):  # noqa: F811
     passes(
         lite,

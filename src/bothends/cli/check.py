@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from bothends.cli import main, output
+from bothends.cli import output
 from bothends.cli.options import AppArgument, AppOption, Json
 
 if TYPE_CHECKING:
@@ -144,7 +144,9 @@ def check(
 
 def _owns_process() -> bool:
     """Returns whether the process was started for this command, and not by a program that goes on, such as a test."""
-    return getattr(sys.modules["__main__"], "main", None) is main or sys.argv[1:3] == ["bothends", "check"]  # manage.py
+    program = Path(getattr(sys.modules["__main__"], "__file__", None) or "")
+    is_ours = program.name == "bothends" or program.parts[-2:] == ("bothends", "__main__.py")
+    return is_ours or sys.argv[1:3] == ["bothends", "check"]  # manage.py
 
 
 def _exit_status(reports: Sequence[Report]) -> int:

@@ -233,5 +233,7 @@ def _of_function(
     )
     project.scene = scout
     rehearsal.before(lambda: _scout(scout))
-    project.scene = simulation = replace(scout, url=project.read_database() or scratch_file(), modules=project.module_names())
+    with KERNEL.exempt():
+        url = project.read_database()
+    project.scene = simulation = replace(scout, url=url or scratch_file(), modules=project.module_names())
     return simulation

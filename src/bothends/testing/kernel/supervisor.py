@@ -99,7 +99,7 @@ class _Thread:
 
 
 class _Rules:
-    """Decides about system calls. Between and after checks, other threads still cannot send: a library may retry."""
+    """Decides about system calls. From the first check on, no thread can send: a library may retry, or flush at exit."""
 
     def __init__(self, descriptors: dict[int, tuple[int, str, bytes]], temporary_folders: set[bytes], main_thread: int) -> None:
         self._descriptors = descriptors
@@ -108,7 +108,9 @@ class _Rules:
         """That of the socket which replaces a refused connection."""
         self._temporary_folders = temporary_folders
         self._between_checks: int | None = main_thread
-        """The thread that does the checks, while none runs. It reads the user's database then, and writes reports."""
+        """The thread that does the checks, while none runs. Files may be written then, such as reports."""
+        self._importing: int | None = main_thread
+        """That thread before the first check. It may still import modules, which may do anything."""
         self._exempt: set[int] = set()
         self._own: set[bytes] = set()
         """Files and folders of the check's own."""
@@ -118,7 +120,7 @@ class _Rules:
     def take(self, verb: str, tid: int, values: list[bytes]) -> None:
         match verb:
             case "begin":
-                self._between_checks = None
+                self._between_checks = self._importing = None
             case "end":
                 self._between_checks = tid
             case "exempt":
@@ -131,7 +133,7 @@ class _Rules:
                 self._seen[tid] = values
 
     def refusal(self, thread: _Thread, kind: str, paths: _Paths) -> _Refusal | None:
-        if thread.tid in self._exempt or thread.tid == self._between_checks or (paths and self._between_checks):
+        if thread.tid in self._exempt or thread.tid == self._importing or (paths and self._between_checks):
             return None
         verb = "run" if kind == "run" else "change" if paths else "call"
         try:
@@ -149,6 +151,8 @@ class _Rules:
         if (known := self._descriptors.get(descriptor := thread.integer(0))) is None:
             return None
         inode, verb, place = known
+        if verb == "change" and thread.tid == self._between_checks:
+            return None
         with contextlib.suppress(OSError):  # it is closed
             if os.stat(f"/proc/{thread.tid}/fd/{descriptor}").st_ino in (inode, self.dead_inode):
                 return _Refusal(verb, place, descriptor if verb == "call" else None)
