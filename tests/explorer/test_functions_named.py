@@ -260,11 +260,35 @@ def test_the_code_of_a_django_project_in_a_folder_of_its_own_is_checked(lite, ar
     assert place(lite) == "backend/shop/models.py"
 
 
+def write_django(folder, changes=()):
+    (folder.path / "shop/management/commands").mkdir(parents=True)
+    folder.write("settings.py", SETTINGS, {"INSTALLED_APPS = [": 'INSTALLED_APPS = ["shop", ', **dict(changes)})
+    for name, text in DJANGO.items():
+        folder.write(name, text)
+
+
+REDIRECTING = """
+    from django.http import HttpResponseRedirect
+    from shop.models import Order
+
+    def seen(inner):
+        def redirect(request):
+            Order.objects.update(paid=True)
+            return HttpResponseRedirect(f"/en{request.path}")
+        return redirect
+"""
+
+
+def test_an_application_whose_middleware_redirects_every_request_is_not_green(lite):
+    write_django(lite, {"MIDDLEWARE = [": 'MIDDLEWARE = ["visits.seen", '})
+    lite.write("visits.py", REDIRECTING)
+    assert lite.check("wsgi:application", "--call", "POST /fee cents=5") == ["nothing_ran"]
+    assert "redirected to /en/fee" in reason(lite)
+
+
 @pytest.mark.parametrize("row", ["Order.objects.create(cents=5, paid=False)", "first()"], ids=["method", "function"])
 def test_a_name_takes_no_row_from_the_real_database(lite, row):
-    (lite.path / "shop").mkdir()
-    lite.write("settings.py", SETTINGS, {"INSTALLED_APPS = [": 'INSTALLED_APPS = ["shop", '})
-    lite.write("manage.py", DJANGO["manage.py"])
+    write_django(lite)
     lite.write(
         "shop/models.py", DJANGO["shop/models.py"], {"class Order": "first = lambda: Order.objects.first()\nclass Order"}
     )

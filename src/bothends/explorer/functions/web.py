@@ -93,8 +93,11 @@ class WebCaller(Caller):
         return self._roots
 
     def obstacle(self, *, has_failed: bool) -> Obstacle | None:
-        if has_failed or self.function is self.app:
+        if has_failed:
             return None
+        if self.function is self.app:  # only Django always tells which view it has reached
+            is_turned_away = self.is_django and self._redirect and not self.reached
+            return self._never_reach("a view") if is_turned_away else None
         views = [*map(_written_view, self.reached)]
         names = [getattr(one, "__qualname__", "<") for one in views]
         is_other = not any(one in (*views, *self.reached) for one in (self.written, self.function, class_of(self.function)))
@@ -102,8 +105,11 @@ class WebCaller(Caller):
             if self.entry.is_awaited or inspect.isclass(self.written):
                 return Obstacle(f"the requests lead to {', '.join(names)}, not to {self.name}", "correct the name or the path")
         elif self.entry.is_awaited and not (views and inspect.isclass(self.written)):
-            return Obstacle(f"the requests never reach {self.name}{self._redirect}", f"correct the path, or {self._login}")
+            return self._never_reach(self.name)
         return None
+
+    def _never_reach(self, view: str) -> Obstacle:
+        return Obstacle(f"the requests never reach {view}{self._redirect}", f"correct the path, or {self._login}")
 
     @property
     def _login(self) -> str:
