@@ -172,6 +172,11 @@ def test_a_row_of_sqlalchemy_is_read_anew_from_the_copy(folder, name, call, caus
     assert folder.check(f"models:{name}", "--call", call) == causes, folder.report
 
 
+def test_a_context_is_made_by_the_checks_session_and_not_by_the_one_that_it_replaces(lite):
+    lite.write("models.py", f"{MODELS}    session = Session()\n    def job(): session.get(Order, 7).add_fee()")
+    assert lite.check("models:job", "--within", "models:session.begin()") == ["no_mark"], lite.report
+
+
 def test_a_missing_row_is_no_finding_even_beside_a_call_that_works(lite):
     lite.write("models.py", MODELS)
     calls = "--call=Session().get(Order, 7)", "--call=Session().get(Order, 99)"

@@ -90,9 +90,13 @@ class Names:
             raise ConfigError(wrong)
         module = module_named(place, f"--within {name!r}")
         tree = _tree(name)
-        make = self._value(tree.func if isinstance(tree, ast.Call) else tree, module)
-        if not callable(make):
+        path = tree.func if isinstance(tree, ast.Call) else tree
+        if not callable(self._value(path, module)):
             raise ConfigError(wrong)
+
+        def make(*positional: object, **named: object) -> object:  # the check replaces connections, as in session.begin()
+            return self._value(path, module)(*positional, **named)
+
         arguments = [*tree.args, *tree.keywords] if isinstance(tree, ast.Call) else []
         maker = Caller(make, [parsed(", ".join(map(ast.unparse, arguments)), None, module, "--within")])
         return maker, module
