@@ -272,6 +272,24 @@ def write_django(folder, changes=()):
         folder.write(name, text)
 
 
+def test_given_settings_come_before_those_that_manage_py_has_loaded(lite):
+    write_django(lite)
+    lite.write("production.py", "SECRET_KEY = 'other'")
+    lite.write(
+        "manage.py", DJANGO["manage.py"], {'os.environ.get("STAGE", "settings")': '"production"; import django; django.setup()'}
+    )
+    lite.write(
+        "run.py",
+        """
+        import os, runpy
+        os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
+        runpy.run_module("bothends", run_name="__main__", alter_sys=True)
+        """,
+    )
+    done = lite.run("run", "check", "manage.py:add_fees", "--call", "7 --cents 5")
+    assert "add_fees: 1 finding" in done.stdout, done.stdout + done.stderr
+
+
 REDIRECTING = """
     from django.http import HttpResponseRedirect
     from shop.models import Order

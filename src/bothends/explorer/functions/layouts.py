@@ -94,7 +94,7 @@ def _set_up_django(root: Path) -> None:
         elif named := _SETTINGS_IN_TEXT.search(text):
             os.environ[_SETTINGS] = named[1]
         if given:
-            os.environ[_SETTINGS] = given
+            _prefer_settings(given)
     if settings := os.environ.get(_SETTINGS):
         import django
 
@@ -103,6 +103,16 @@ def _set_up_django(root: Path) -> None:
         except ModuleNotFoundError:
             imported(settings, _SETTINGS)  # says so if the settings themselves are missing
             raise
+
+
+def _prefer_settings(module: str) -> None:
+    """Makes Django forget any other settings that ``manage.py`` has chosen or loaded, since they may name another database."""
+    from django.conf import settings
+    from django.utils.functional import empty
+
+    os.environ[_SETTINGS] = module
+    if settings.configured and module != settings.SETTINGS_MODULE:
+        settings._wrapped = empty
 
 
 class _AtDjango(BaseException):
