@@ -118,6 +118,10 @@ def test_an_endless_chain_says_what_it_is_made_of(delay, said, monkeypatch):
     assert said in reason.ending[0]
 
 
+def test_only_a_cause_that_needs_a_worker_speaks_of_a_handler():
+    assert [cause for cause in Cause if "handler" in cause.meaning] == [Cause.ENDED_TRANSACTION]
+
+
 def test_the_page_sets_code_as_code_and_text_as_text():
     text = "write `<b>x</b>`"
     one = Finding(Cause.KEY_REUSED, "shop", (), None, (Line("shop", text),), (text,), advice=text)

@@ -32,7 +32,7 @@ class Cause(enum.Enum):
         "remove its commit or rollback: the worker commits after the handler has returned",
     )
     FAILS = (
-        "the handler fails although nothing was disturbed, so nothing else of this case could be tried",
+        "the code fails although nothing was disturbed, so nothing else of this case could be tried",
         "fix the error that the story shows",
     )
     NOTHING_RAN = (
@@ -40,7 +40,7 @@ class Cause(enum.Enum):
         "return events that a consumer of the service handles",
     )
     RACE = (
-        "what the handler has read is out of date when it goes on: another message, handled at the same time, has changed it",
+        "what the code has read is out of date when it goes on: another message, handled at the same time, has changed it",
         "before anything is read, lock one row that both need and that exists already: `select 1 from orders where id = %s "
         "for update`",
     )
@@ -86,15 +86,15 @@ class Cause(enum.Enum):
         "let the handler of the timer's event change its row only if the timer still applies, such as while the order is open",
     )
     REAL_CALL = (
-        "the handler calls another system, and nothing stands in for it, so the call was refused",
+        "the code calls another system, and nothing stands in for it, so the call was refused",
         "put recorded(...) around a stand-in for the other system",
     )
     REAL_WRITE = (
-        "the handler changes something outside of its database, and nothing stands in for it, so the change was refused",
+        "the code changes something outside of its database, and nothing stands in for it, so the change was refused",
         "put recorded(...) around a stand-in for what it changes",
     )
     LEFT_RUNNING = (
-        "work goes on after the handler has returned: the message counts as done without it, and a crash loses it",
+        "work goes on after the code has returned: the message counts as done without it, and a crash loses it",
         "wait for the thread or task before the handler returns",
     )
     CALL_WITHOUT_KEY = (
@@ -143,7 +143,7 @@ class Cause(enum.Enum):
         "make both orders end alike: let a status only move forward, and store what comes early until the rest is there",
     )
     SWALLOWED = (
-        "the handler goes on after an error, and the message counts as done without its effect",
+        "the code goes on after an error, and the message counts as done without its effect",
         "let the error out, so that the message is retried: end the except clause with `raise`",
     )
     ACKNOWLEDGED_FIRST = (
