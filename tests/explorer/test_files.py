@@ -323,6 +323,28 @@ def test_what_gets_past_the_stand_in_or_is_too_large_is_refused(home, monkeypatc
     assert causes(handled(lambda: shutil.rmtree("uploads"))) == [Cause.REAL_WRITE]
 
 
+@pytest.mark.parametrize("rehearse", [False, True])
+@pytest.mark.parametrize("mode", ["a", "r+"])
+def test_a_file_that_was_open_before_the_check_keeps_its_content(mode, rehearse, tmp_path):
+    (path := tmp_path / "ledger").write_text("old,")
+    seen = set()
+
+    def book():
+        ledger.write("7,")
+        if ledger.readable():
+            ledger.seek(0)
+            seen.add(ledger.read()[:13])
+        ledger.write("8,")
+
+    with path.open(mode) as ledger:
+        ledger.seek(0, os.SEEK_END)
+        ledger.write("before,")
+        handled(lambda: book(), budget=3, rehearse=rehearse)
+        ledger.write("after")
+    assert path.read_text() == "old,before,after"
+    assert seen <= {"old,before,7,"}
+
+
 def test_django_s_storage_saves_a_second_copy_unless_it_overwrites(lite):
     code = """
         import django

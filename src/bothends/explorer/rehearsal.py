@@ -25,6 +25,7 @@ from multiprocessing.connection import Connection, Pipe
 from typing import NoReturn, TypeVar
 
 from bothends.explorer.databases import abandon_scratch
+from bothends.explorer.files.open_files import flush_open_files
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import Line
@@ -114,6 +115,7 @@ def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Res
         receiver, sender = map(stack.enter_context, Pipe(duplex=False))
         limit_s = STALL_S if len(os.listdir("/proc/self/task")) > 1 else None
         stack.enter_context(_keeping_offsets())
+        flush_open_files()  # else both processes would write what their buffers hold
         parent = os.getpid()
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of threads, since Python 3.12
             child = os.fork()

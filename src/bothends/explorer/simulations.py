@@ -179,7 +179,7 @@ class Simulation:
             if self.framework is not None:
                 stack.enter_context(self.framework.moved_to(url))
             stack.enter_context(libraries.standing_in(lambda: self.recording))
-            stack.enter_context(self.files.installed())
+            stack.enter_context(self.files.installed(self.open_before))
             if self.own is not None and importlib.util.find_spec("confluent_kafka") is not None:
                 from bothends.explorer.loops.kafka import standing_in
 

@@ -19,6 +19,7 @@ from types import FunctionType
 from typing import Any
 
 from bothends.explorer.files.changes import Changes
+from bothends.explorer.files.open_files import diverted
 from bothends.explorer.files.operations import Operations, Plain
 from bothends.explorer.files.overlay import Overlay
 from bothends.explorer.world.recorder import Recording
@@ -169,9 +170,9 @@ class Files:
         """Folders that are there when a run begins, since the code that made them will not do so again."""
 
     @contextmanager
-    def installed(self) -> Iterator[None]:
+    def installed(self, open_before: Sequence[str] = ()) -> Iterator[None]:
         """Replaces the functions within the block. On Windows it does nothing, and the guard refuses changes."""
-        with replacing() as put, ExitStack() as undo:
+        with diverted(open_before), replacing() as put, ExitStack() as undo:
             if os.name == "posix":
                 _replace_in_modules(put)
                 _replace_in_classes(put, undo)

@@ -1,0 +1,78 @@
+"""Leads the file objects that were open for writing before the check to copies, since they never meet the overlay."""
+
+from __future__ import annotations
+
+import gc
+import io
+import logging
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+
+from bothends.explorer.files.overlay import BYTES_MAX
+from bothends.testing.opened import path_of
+
+__all__ = ["diverted", "flush_open_files"]
+
+_BUFFERED = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
+
+
+def flush_open_files() -> None:
+    """Writes out what the buffers of files with a name hold."""
+    for file in [one for one in gc.get_objects() if type(one) in _BUFFERED]:
+        with suppress(ValueError, OSError, AttributeError):  # it is closed, detached or full, or no file
+            if not isinstance(file.name, int) and file.seekable():
+                file.flush()
+
+
+@contextmanager
+def diverted(paths: Sequence[str]) -> Iterator[None]:
+    """Within the block, the open files among ``paths`` write to copies."""
+    with ExitStack() as undo:
+        if files := _find_open_files(paths):
+            flush_open_files()
+            for file in files:
+                undo.enter_context(_writing_to_copy(file))
+            undo.callback(flush_open_files)
+        yield
+
+
+def _find_open_files(paths: Sequence[str]) -> list[io.FileIO]:
+    """Leaves out logs, and files that were made from a descriptor, such as pytest's copies of the standard streams."""
+    objects = gc.get_objects() if any(map(os.path.isabs, paths)) else []
+    logs = [getattr(one, "stream", None) for one in objects if issubclass(type(one), logging.StreamHandler)]
+    raw_logs = [log.buffer.raw for log in logs if type(log) is io.TextIOWrapper and type(log.buffer) is io.BufferedWriter]
+    files = [one for one in objects if type(one) is io.FileIO and not one.closed and one.writable() and one not in raw_logs]
+    return [file for file in files if not isinstance(file.name, int) and path_of(file.fileno()) in paths]
+
+
+@contextmanager
+def _writing_to_copy(file: io.FileIO) -> Iterator[None]:
+    descriptor = file.fileno()
+    is_inheritable = os.get_inheritable(descriptor)
+    real = os.dup(descriptor)
+    try:
+        with _open_copy(file) as copy:
+            copy.seek(file.tell())
+            os.dup2(copy.fileno(), descriptor, is_inheritable)
+        yield
+    finally:
+        if not file.closed:  # else its number may be another file's by now
+            os.dup2(real, descriptor, is_inheritable)
+        os.close(real)
+
+
+def _open_copy(file: io.FileIO) -> io.FileIO:
+    """Returns the real file for reading if it is too large, so that writes fail."""
+    path = path_of(file.fileno())
+    size = os.fstat(file.fileno()).st_size
+    if file.readable() and size > BYTES_MAX:
+        return io.FileIO(path)
+    with tempfile.NamedTemporaryFile(prefix="bothends-files-") as copy:
+        if file.readable():
+            shutil.copyfile(path, copy.name)
+        else:
+            copy.truncate(size)
+        return io.FileIO(copy.name, "a+" if "a" in file.mode else "r+")
