@@ -317,6 +317,23 @@ def test_a_log_is_really_written(home, tmp_path):
     assert (tmp_path / "log").read_text().startswith("reserved")
 
 
+@pytest.mark.parametrize(
+    ("path", "change"),
+    [
+        ("uploads/a", lambda file: os.fchmod(file, 0o600)),
+        ("uploads", lambda folder, unlink=os.unlink: unlink("a", dir_fd=folder)),
+        ("uploads", lambda folder, rename=os.rename: rename("a", "b", src_dir_fd=folder, dst_dir_fd=folder)),
+    ],
+    ids=["fchmod", "unlink", "rename"],
+)
+def test_a_change_by_the_descriptor_of_a_real_file_is_refused(path, change, home):
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        assert causes(handled(lambda: change(descriptor))) == [Cause.REAL_WRITE]
+    finally:
+        os.close(descriptor)
+
+
 def test_what_gets_past_the_stand_in_or_is_too_large_is_refused(home, monkeypatch):
     monkeypatch.setattr("bothends.explorer.files.overlay.ENTRIES_MAX", 2)
     assert causes(handled(lambda: io.FileIO("uploads/a", "w"))) == [Cause.REAL_WRITE]

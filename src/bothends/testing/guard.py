@@ -26,6 +26,7 @@ from weakref import WeakSet
 from bothends.config.urls import normal_database
 from bothends.stores.sqlite.connection import location
 from bothends.testing.leftovers import Job
+from bothends.testing.opened import path_of
 
 __all__ = [
     "GUARDS",
@@ -243,12 +244,19 @@ class OutsideGuard:
 
     def change_entry(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Checks an audit event of ``_ENTRIES``. A case may prepare its own folders, so only handlers count."""
-        if not (self.strict and self._running) or (event == "os.mkdir" and os.path.isdir(arguments[0])):
+        if not (self.strict and self._running):
             return
-        if event == "os.truncate" or not _is_relative(arguments):
-            for path in arguments[_ENTRIES[event]]:
-                if not isinstance(path, int):
-                    self._change(path)
+        paths = arguments[_ENTRIES[event]]
+        folders = (None,) if event == "os.truncate" else arguments[-len(paths) :]
+        for path, folder in zip(paths, folders, strict=True):
+            if isinstance(path, int):
+                if os.name == "posix" and os.path.lexists(name := path_of(path)):  # else a pipe, or a file without a name
+                    self._change(name)
+                continue
+            name = path if folder in (None, -1) else os.path.join(path_of(folder), os.fsdecode(path))
+            is_own = name is not path and self.is_temporary(os.path.normpath(name))  # it may be a link to any file
+            if not (is_own or (event == "os.mkdir" and os.path.isdir(name))):
+                self._change(name)
 
     def _change(self, path: Any) -> None:
         name = os.path.realpath(os.fsdecode(path))
