@@ -308,6 +308,21 @@ def test_a_folder_that_an_import_has_made_is_there_in_later_runs(home, tmp_path,
     assert report.ok, str(report)
 
 
+class Saving:
+    """Saves itself as it is collected, like a ``shelve`` that a crash has left open."""
+
+    def __init__(self):
+        self.cycle = self
+
+    def __del__(self):
+        Path("uploads/a").write_text("saved")
+
+
+def test_what_an_object_writes_as_it_is_collected_changes_no_file(home):
+    report = handled(lambda: (Saving(), Path("invoice").write_text("2.50")), budget=3, ignore=["uploads"])
+    assert report.ok, str(report)
+
+
 def test_a_log_is_really_written(home, tmp_path):
     def log():
         with closing(logging.FileHandler(tmp_path / "log")) as handler:

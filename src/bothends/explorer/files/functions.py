@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import builtins
 import functools
+import gc
 import glob
 import os
 import shutil
@@ -168,6 +169,8 @@ class Files:
         self._overlay = Overlay()
         self._folders: dict[str, None] = {}
         """Folders that are there when a run begins, since the code that made them will not do so again."""
+        self._guard: OutsideGuard | None = None
+        """Set once a run has changed files."""
 
     @contextmanager
     def installed(self, open_before: Sequence[str] = ()) -> Iterator[None]:
@@ -181,6 +184,7 @@ class Files:
             finally:
                 self.stop()
                 self._overlay.clear()
+                self._finalize_objects(generation=2)
 
     def start(self, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]) -> Changes:
         """Begins a run, with the user's files as they are."""
@@ -195,4 +199,18 @@ class Files:
 
     def stop(self) -> None:
         """Makes the functions use the real files again."""
-        _PRESENT.operations = None
+        operations, _PRESENT.operations = _PRESENT.operations, None
+        if operations is not None and not self._overlay.is_empty:
+            self._guard = operations.guard
+            self._finalize_objects(generation=1)
+
+    def _finalize_objects(self, generation: int) -> None:
+        """Collects what a dead process has left open, such as a ``shelve``, and throws away what that writes as it closes."""
+        if (guard := self._guard) is not None:
+            overlay = Overlay()
+            _PRESENT.operations = Operations(overlay, Changes(overlay, Recording({}), guard, (), set()), guard, {})
+            try:
+                gc.collect(generation)
+            finally:
+                _PRESENT.operations = None
+                overlay.clear()
