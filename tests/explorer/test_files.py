@@ -1,5 +1,6 @@
 """A check changes no file or folder of the user's, in any of the ways that Python has for it, and still gives a verdict."""
 
+import fcntl
 import glob
 import io
 import logging
@@ -9,7 +10,7 @@ import sqlite3
 import tempfile
 import uuid
 import zipfile
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from os import remove
 from pathlib import Path
 from time import time
@@ -247,6 +248,27 @@ def lock_and_write():
             os.remove("job.lock")
 
 
+def lock_by_folder():
+    if not os.path.exists("job.lock"):
+        os.mkdir("job.lock")
+        try:
+            write_and_mark()
+        finally:
+            os.rmdir("job.lock")
+
+
+def flock_or_skip():
+    """As in the library filelock, a crash comes before the descriptor is closed."""
+    descriptor = os.open("job.lock", os.O_CREAT | os.O_RDWR)
+    try:
+        with suppress(BlockingIOError):
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            write_and_mark()
+    finally:
+        Path("job.lock").unlink(missing_ok=True)
+        os.close(descriptor)
+
+
 @pytest.mark.parametrize(
     ("function", "found"),
     [
@@ -255,11 +277,29 @@ def lock_and_write():
         (delete_and_commit, [Cause.BEFORE_COMMIT]),
         (commit_and_delete, []),
         (lock_and_write, [Cause.MARKED_EARLY]),
+        (lock_by_folder, [Cause.MARKED_EARLY]),
+        (flock_or_skip, []),
     ],
 )
 def test_a_lost_file_an_early_delete_and_a_stale_lock_are_found(function, found, home):
     report = explore(function, [()])
     assert causes(report) == found, str(report)
+
+
+@pytest.mark.parametrize("how", [0, fcntl.LOCK_NB], ids=["blocking", "polling"])
+def test_two_calls_at_once_do_not_stall_at_a_file_s_lock(how, home):
+    def pay():
+        with open("job.lock", "w") as lock:
+            for _ in range(5):
+                with suppress(BlockingIOError):
+                    fcntl.flock(lock, fcntl.LOCK_EX | how)
+                    break
+            if sql("select 1 from users where picture = ''"):
+                sql("update users set picture = picture || 'a.png'")
+
+    report = explore(pay, [()])
+    assert report.ok, str(report)
+    assert not any("behind a lock" in line for line in report.not_tried)
 
 
 def test_an_invariant_reads_the_files_of_its_run(home):

@@ -46,7 +46,7 @@ class Changes:
         self, overlay: Overlay, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]
     ) -> None:
         self._overlay = overlay
-        self._recording = recording
+        self.recording = recording
         self._guard = guard
         self._ignore = ignore
         self._ignored = ignored
@@ -60,10 +60,10 @@ class Changes:
 
         That leaves out what a module does when it is imported, logs, caches, and what a library keeps for itself.
         """
-        if not self._recording.running or is_logging() or _is_importing():
+        if not self.recording.running or is_logging() or _is_importing():
             return False
         if any(map(_CACHE.search, self._folders_of(path))) or self._is_for_a_library(path):
-            self._recording.note(KEEPS, shown("path", self._relative(os.path.dirname(path))))
+            self.recording.note(KEEPS, shown("path", self._relative(os.path.dirname(path))))
             return False
         return True
 
@@ -94,7 +94,7 @@ class Changes:
         if verb == "rename" and len(named) == 1:
             verb = "write" if named[0] == paths[-1] else "delete"
         arguments = tuple(zip(("path", "to"), map(self._relative, named), strict=False))
-        recording = self._recording
+        recording = self.recording
         author = (recording.consumer, recording.message)
         is_lost = verb == "delete" and self._authors.get(named[0]) != author and not _PASSING.search(named[0])
         role = Role.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
@@ -109,6 +109,11 @@ class Changes:
         if fault is Fault.CRASH_AFTER:
             with suppress(Crash):
                 recording.die()
+
+    def stop_if_dead(self, folder: str) -> None:
+        """Raises Crash if a dead process would remove a folder, which is no step but may be a lock."""
+        if self.recording.dead and not self._is_temporary(folder) and self._is_work(folder):
+            raise Crash
 
     def _is_temporary(self, path: str) -> bool:
         """Returns whether ``tempfile`` has made the name, which differs in each run."""

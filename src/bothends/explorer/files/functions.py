@@ -133,6 +133,10 @@ def _open_file(
 def _replacements() -> Iterator[_Replacement]:
     yield _Replacement(builtins.open, _open_file)
     yield _Replacement(shutil.rmtree, Operations.rmtree)
+    if sys.platform != "win32":
+        import fcntl
+
+        yield _Replacement(fcntl.flock, Operations.flock)
     for table in (_READING, _CHANGING):
         for operation, names in table.items():
             for plain in filter(None, (getattr(os, name, None) for name in names.split())):
@@ -197,8 +201,14 @@ class Files:
         _PRESENT.operations = Operations(self._overlay, changes, guard, self._folders)
         return changes
 
+    def release_locks(self) -> None:
+        """Does what the operating system does when the user's process ends."""
+        if _PRESENT.operations is not None:
+            _PRESENT.operations.locks.release()
+
     def stop(self) -> None:
         """Makes the functions use the real files again."""
+        self.release_locks()
         operations, _PRESENT.operations = _PRESENT.operations, None
         if operations is not None and not self._overlay.is_empty:
             self._guard = operations.guard

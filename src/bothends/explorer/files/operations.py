@@ -10,9 +10,10 @@ import errno
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeAlias
+from typing import IO, Any, TypeAlias
 
 from bothends.explorer.files.changes import Changes
+from bothends.explorer.files.locks import Locks
 from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, Overlay, TooLarge
 from bothends.testing.guard import WRITING, Action, OutsideGuard, is_logging
 from bothends.testing.opened import path_of
@@ -30,6 +31,7 @@ class Operations:
     def __init__(self, overlay: Overlay, changes: Changes, guard: OutsideGuard, folders: dict[str, None]) -> None:
         self.overlay = overlay
         self.guard = guard
+        self.locks = Locks(changes.recording)
         self._changes = changes
         self._folders = folders
 
@@ -175,7 +177,11 @@ class Operations:
         with _naming(path):
             if self.overlay.names_in(resolved):
                 raise _error(errno.ENOTEMPTY, path)
+            self._changes.stop_if_dead(resolved)
             plain(self._cover(resolved))
+
+    def flock(self, plain: Plain, file: int | IO[Any], operation: int, /) -> None:
+        self.locks.flock(plain, file, operation)
 
 
 def _error(number: int, path: Named) -> OSError:

@@ -1,0 +1,51 @@
+"""Makes ``fcntl.flock`` behave as it would between processes, of which the check has only one."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import IO, Any
+
+from bothends.explorer.world.recorder import Recording
+
+if sys.platform != "win32":
+    import fcntl
+
+__all__ = ["Locks"]
+
+
+class Locks:
+    """The locks of one run."""
+
+    def __init__(self, recording: Recording) -> None:
+        self._recording = recording
+        self._taken: dict[int, os.stat_result] = {}
+        """The files by descriptor, which the code may have closed since."""
+        self._refused: set[tuple[bool, int]] = set()
+        """Each party of a meeting that has found a file locked, with the inode."""
+
+    def flock(self, plain: Callable[[int, int], None], file: int | IO[Any], operation: int) -> None:
+        """Gives the run up if one of two simultaneous messages waits for the other: by blocking, or by trying again."""
+        descriptor = file if isinstance(file, int) else file.fileno()
+        status = os.fstat(descriptor)
+        recording = self._recording
+        is_meeting = recording.beside is not None and not recording.beside.is_done
+        try:
+            plain(descriptor, operation | fcntl.LOCK_NB if is_meeting else operation)
+        except BlockingIOError:
+            asking = recording.is_beside, status.st_ino
+            if is_meeting and (asking in self._refused or not operation & fcntl.LOCK_NB):
+                recording.give_up()
+            self._refused.add(asking)
+            raise
+        self._taken[descriptor] = status
+
+    def release(self) -> None:
+        """Releases all, as the end of a process does."""
+        taken, self._taken = self._taken, {}
+        for descriptor, status in taken.items():
+            with suppress(OSError):  # it is closed
+                if os.path.samestat(os.fstat(descriptor), status):
+                    fcntl.flock(descriptor, fcntl.LOCK_UN)
