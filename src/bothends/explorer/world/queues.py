@@ -113,7 +113,9 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
         if huey.immediate or not isinstance(task, api.Task):  # a group comes here again with each of its tasks
             return plain(huey, task)
         function = inspect.getclosurevars(type(task).execute).nonlocals.get("func", task.execute)
-        _queue(task.name, _by_name(function, task.args, task.kwargs), task.execute, is_soon=not task.eta)
+        is_soon = not task.eta or (task.eta - huey._get_timestamp()).total_seconds() < _SOON_S
+        _queue(task.name, _by_name(function, task.args, task.kwargs), task.execute, is_soon=is_soon)
+        huey.put_result(task.id, None)  # else code that waits for the result would never end
         return api.Result(huey, task) if huey.results else None
 
     put(api.Huey, "storage", property(storage_of, lambda huey, storage: vars(huey).update(storage=storage)))

@@ -1,0 +1,33 @@
+"""A task that the code gives to Huey is judged like one for Celery."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+from huey import MemoryHuey
+
+from bothends.explorer import explore
+from bothends.explorer.findings.causes import Cause
+
+huey = MemoryHuey()
+
+
+@huey.task()
+def confirm():
+    with closing(sqlite3.connect("shop.db")) as db:
+        assert db.execute("select paid from bills").fetchall() == [(1,)]
+
+
+def pay(delay_s):
+    with closing(sqlite3.connect("shop.db")) as db, db:
+        db.execute("update bills set paid = 1")
+        confirm.schedule(delay=delay_s).get(blocking=True, timeout=0.01)
+
+
+@pytest.mark.parametrize(("delay_s", "causes"), [(1, [Cause.BEFORE_COMMIT]), (3600, [])])
+def test_a_short_delay_does_not_wait_for_the_commit_and_a_result_comes(delay_s, causes, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with closing(sqlite3.connect("shop.db")) as db:
+        db.executescript("create table bills (paid); insert into bills values (0)")
+    report = explore(pay, [delay_s])
+    assert [finding.cause for finding in (*report.findings, *report.unchecked)] == causes, str(report)
