@@ -191,6 +191,70 @@ def test_a_baseline_survives_new_columns_other_rows_and_other_statements(file):
     assert (report.ok, report.stale) == (True, ()), str(report)
 
 
+def send(to):
+    outside.mail(to)
+
+
+def mail_staff():
+    if sql("update users set seen = 1 where seen is null returning name"):
+        send("staff")
+
+
+def mail_customer():
+    if sql(WELCOME):
+        send("anna")
+
+
+def note_attempt():
+    sql(LOG)
+
+
+def note_attempt_and_refund():
+    with contextlib.closing(sqlite3.connect("shop.db")) as db, db:
+        db.execute(LOG)
+        db.execute("insert into deliveries values ('refund')")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "harm"),
+    [
+        ([mail_staff], [mail_staff, mail_customer], "call outside.mail lost by a crash in 2 places"),
+        ([mail_staff], [mail_customer, mail_staff], "call outside.mail lost by a crash in 2 places"),
+        ([note_attempt], [note_attempt_and_refund], "deliveries doubled by a repeat in 2 places"),
+    ],
+    ids=["later mail", "earlier mail", "row"],
+)
+def test_a_harm_that_is_accepted_in_one_place_is_new_in_a_second(file, before, after, harm):
+    assert check(*before, baseline=file, accept=ALL).ok
+    assert harm in harms(check(*after, baseline=file))
+    assert check(*after, baseline=file, accept=ALL).ok
+    assert harm in [one for entry in check(*before, baseline=file).stale for one in entry.harms]
+
+
+def test_the_branches_that_two_calls_take_are_two_places(file):
+    def receive(kind):
+        mail_staff() if kind == "staff" else mail_customer()
+
+    assert explore(receive, ["staff"], baseline=file, accept=ALL).ok
+    assert "call outside.mail lost by a crash in 2 places" in harms(explore(receive, ["staff", "customer"], baseline=file))
+
+
+def test_further_rows_calls_and_safe_writes_are_no_further_places(file):
+    def receive(text):
+        for (name,) in sql("select name from users"):
+            sql(f"insert into deliveries values ('{name} {text}')")
+
+    def note_attempt_and_one_mark():
+        with contextlib.closing(sqlite3.connect("shop.db")) as db, db:
+            db.execute(LOG)
+            db.execute("insert into deliveries select 'seen' where not exists (select 1 from deliveries where body = 'seen')")
+
+    sql("insert into users (name) values ('bo')")
+    report = explore(receive, ["a", "b"], baseline=file, accept=ALL)
+    assert not [harm for entry in report.accepted for harm in entry.harms if "places" in harm]
+    assert harms(check(note_attempt_and_one_mark)) == ["deliveries doubled by a repeat"]
+
+
 def test_a_call_that_is_accepted_as_stuck_hides_no_lost_mail(file):
     report = check(stuck_on_a_copy, baseline=file, accept=["the work stuck: a second sign-up gets an error"])
     assert "call outside.mail lost by a crash" in harms(report), str(report)

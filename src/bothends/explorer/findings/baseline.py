@@ -101,7 +101,7 @@ class Baseline:
         complete."""
 
         def is_stale(code: str, harm: str) -> bool:
-            return (code, harm) not in self._met and (depth == 2 or not harm.endswith(By.PAIR))
+            return (code, harm) not in self._met and (depth == 2 or f" by {By.PAIR}" not in harm)
 
         own = [one for one in self.entries if one.code in self.codes.values() and one.found_by in ("", self.found_by)]
         left = (replace(one, harms=tuple(harm for harm in one.harms if is_stale(one.code, harm))) for one in own)

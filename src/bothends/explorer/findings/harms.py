@@ -1,6 +1,6 @@
 """Names what a run has harmed, how, and by what: ``orders.paid lost by a crash``.
 
-A harm is the identity of a finding. It has no line, count or value in it, so it stays the same while unrelated code changes.
+A harm is the identity of a finding. It has no line or value in it, so it stays the same while unrelated code changes.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class By(enum.StrEnum):
         return self in (By.OUTAGE, By.CRASH_AND_RACE, By.PAIR)
 
 
-_HARM = re.compile(rf"\S.* ({'|'.join(How)})( by ({'|'.join(filter(None, By))}))?")
+_HARM = re.compile(rf"\S.* ({'|'.join(How)})( by ({'|'.join(filter(None, By))}))?( in \d+ places)?")
 
 
 def is_harm(text: str) -> bool:
@@ -70,23 +70,26 @@ def is_harm(text: str) -> bool:
 
 class Harm(NamedTuple):
     """``tables`` has one name of the saved state, or all that an attempt has left undone. ``column`` is empty if whole rows
-    are harmed."""
+    are harmed. A harm that occurs at several places in the code is there once for each number of ``places`` up to theirs."""
 
     tables: tuple[str, ...]
     column: str
     how: How
     by: By = By.NOTHING
+    places: int = 1
 
     def __str__(self) -> str:
         what = ", ".join(map(_without_secrets, self.tables))
         if self.column:
             what += f" ({self.column})" if what.startswith(_OUTSIDE) else f".{self.column}"
-        return one_line(f"{what} {self.how}{f' by {self.by}' if self.by else ''}")
+        by = f" by {self.by}" if self.by else ""
+        places = f" in {self.places} places" if self.places > 1 else ""
+        return one_line(f"{what} {self.how}{by}{places}")
 
     @property
     def effect(self) -> Harm:
-        """The harm, whatever has caused it."""
-        return self._replace(by=By.NOTHING)
+        """The harm, whatever has caused it, and wherever."""
+        return self._replace(by=By.NOTHING, places=1)
 
     @property
     def subject(self) -> tuple[tuple[str, ...], str]:

@@ -15,6 +15,7 @@ from bothends.explorer.findings.damage import Damage, narrowed
 from bothends.explorer.findings.found import OF_CALLS, Found
 from bothends.explorer.findings.harms import By, Harm, How
 from bothends.explorer.findings.own_causes import own_cause_of
+from bothends.explorer.findings.places import Places
 from bothends.explorer.findings.reports import UNCHECKED, Finding
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.world.meetings import Meeting
@@ -45,6 +46,7 @@ class Ledger:
     notes: list[str] = field(default_factory=list)
     """What ``findings`` has left out."""
     _found: dict[tuple[object, ...], Found] = field(default_factory=dict)
+    _places: Places = field(default_factory=Places)
     _by_simple_faults: set[Harm] = field(default_factory=set)
     _without_faults: list[tuple[Finding, Harm]] = field(default_factory=list)
 
@@ -68,6 +70,7 @@ class Ledger:
         consumer = evidence.consumer
         harms = {harm for harm in damage.harms if self._counts(harm)}
         self._by_simple_faults |= {harm.effect for harm in harms if not harm.by.is_compound}
+        harms |= {further for harm in harms for further in self._places.note(evidence, harm)}
         harms = {harm for harm in harms if not self.baseline.accept(consumer, harm)}
         if not harms:
             return False

@@ -12,7 +12,10 @@ from typing import Any
 
 from bothends.testing.guard import Where
 
-__all__ = ["users_line"]
+__all__ = ["Place", "users_line", "users_place"]
+
+Place = tuple[Where, ...]
+"""A line of the user's code, and those of the user's that have called it. One helper with two callers makes two places."""
 
 _FRAMES_MAX = 400
 _ASK_S = 1.0
@@ -35,6 +38,11 @@ def users_line(is_users: Callable[[str], bool], loop: asyncio.AbstractEventLoop 
         return answer.result(_ASK_S)
     except TimeoutError:  # the loop is blocked
         return None
+
+
+def users_place(is_users: Callable[[str], bool]) -> Place:
+    """Returns the lines of the user's code on the stack, from the innermost."""
+    return tuple(_where(frame) for frame in islice(_stack(), _FRAMES_MAX) if is_users(frame.f_code.co_filename))
 
 
 def _stack() -> Iterator[FrameType]:

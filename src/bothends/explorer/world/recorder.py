@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import NoReturn, TypeVar
 
 from bothends.explorer.world.boundaries import RELAY, Boundary, Crash, Fault, Kind, Plan
-from bothends.explorer.world.lines import users_line
+from bothends.explorer.world.lines import Place, users_line, users_place
 from bothends.explorer.world.turns import Beside
 from bothends.testing.guard import Where
 from bothends.testing.stand_ins import OutsideCall
@@ -67,6 +67,8 @@ class Recording:
         self.plan = plan
         self.most = BOUNDARIES_MAX
         self.boundaries: list[Boundary] = []
+        self.places: dict[int, Place] = {}
+        """The place of each boundary that has its line, by number."""
         self.occurrences: list[Occurrence] = []
         self.applied: list[Boundary] = []
         """The boundaries at which a fault has happened."""
@@ -201,6 +203,8 @@ class Recording:
             connection=connection,
         )
         self.boundaries.append(boundary)
+        if where is not None:
+            self.places[number] = (where, *users_place(self._is_users))
         if self.applied and kind in (Kind.DELIVER, Kind.RECEIVE, Kind.POLL):
             self.between_attempts()
         fault = self.plan.get(number)

@@ -1,0 +1,82 @@
+"""Counts the places in the code at which a harm occurs, so that one accepted mail does not pass a second one of that name.
+
+A row does not know its statement. So the count is that of the different rows or calls that the runs have harmed, but at most
+that of the places which write there: a loop is one place, however many rows it has.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from bothends.explorer.databases.saved_states import Row
+from bothends.explorer.findings.attempts import subject_named, subjects_of
+from bothends.explorer.findings.calls import is_effect
+from bothends.explorer.findings.causes import Evidence
+from bothends.explorer.findings.harms import Harm, How
+from bothends.explorer.world.lines import Place
+from bothends.explorer.world.meetings import COPY
+from bothends.explorer.world.recorder import Recording
+
+__all__ = ["Places"]
+
+
+@dataclass(slots=True)
+class _Harmed:
+    """The rows of one table or call that have had one harm, by the message at the fault."""
+
+    consumer: str
+    table: str
+    rows: dict[str, Counter[Row]] = field(default_factory=dict)
+
+    def count_places(self, undisturbed: Recording) -> int:
+        """Messages that pass the same places count once."""
+        most: Counter[frozenset[Place]] = Counter()
+        for message, rows in self.rows.items():
+            places = frozenset(self._find_places(undisturbed, message))
+            most[places] = max(most[places], min(rows.total(), len(places)))
+        return max(1, min(most.total(), len(frozenset().union(*most))))
+
+    def _find_places(self, undisturbed: Recording, message: str) -> Iterator[Place]:
+        for number, place in undisturbed.places.items():
+            b = undisturbed.boundaries[number]
+            is_own = (b.consumer, b.message) == (self.consumer, message)
+            if is_own and is_effect(b) and subject_named(self.table) in subjects_of([b]):
+                yield place
+
+
+@dataclass(slots=True)
+class Places:
+    _harmed: dict[tuple[str, Harm, str], _Harmed] = field(default_factory=dict)
+    _counts: dict[tuple[str, Harm], int] = field(default_factory=dict)
+
+    def note(self, evidence: Evidence, harm: Harm) -> set[Harm]:
+        """Notes the rows that a run has harmed. Returns the harm once more for each further place that they show."""
+        if harm.column or evidence.struck is None:
+            return set()
+        consumer = evidence.consumer
+        undisturbed = evidence.trials.undisturbed
+        message = evidence.struck.message.removeprefix(COPY)
+        tables = [self._harmed.setdefault((consumer, harm, table), _Harmed(consumer, table)) for table in harm.tables]
+        is_new = False
+        for one in tables:
+            known = one.rows.get(message, Counter())
+            one.rows[message] = known | _rows_with(harm, evidence, one.table)
+            is_new |= one.rows[message] != known
+        if not is_new:
+            return set()
+        before = self._counts.get((consumer, harm), 1)
+        self._counts[consumer, harm] = count = 1 + sum(one.count_places(undisturbed.recording) - 1 for one in tables)
+        return {harm._replace(places=places) for places in range(before + 1, count + 1)}
+
+
+def _rows_with(harm: Harm, evidence: Evidence, table: str) -> Counter[Row]:
+    """Returns the rows that have the harm. One that several attempts have added counts once."""
+    rows: Counter[Row] = Counter()
+    for difference in evidence.verdict.differences:
+        if difference.table == table:
+            is_surplus = harm.how in (How.DOUBLED, How.EXTRA) or not difference.missing
+            rows.update(difference.surplus if is_surplus else difference.missing)
+    usual = evidence.masks.apply(evidence.trials.undisturbed.saved_state, table)
+    return Counter({row: min(count, usual[row] or 1) for row, count in rows.items()})
