@@ -420,6 +420,7 @@ TESTS = """
     @pytest.mark.explore(seed=2)
     def test_accepted(survives_every_crash):
         assert survives_every_crash(receive, [1]).accepted
+        assert not survives_every_crash(receive, [404]).stale
 
     @pytest.mark.explore(repeat_is_new=True, baseline=None)
     def test_new(survives_every_crash):
@@ -434,6 +435,6 @@ def test_the_command_and_the_fixture_share_a_baseline(lite, file):
     assert lite.check("hooks:receive", "--call", "1", "--repeat-is-new") == []
     done = lite.run("pytest", "-q", "-p", "no:cacheprovider", "--bothends-accept", "stock.units: each call counts")
     assert done.returncode == 0, done.stdout
-    assert 'found_by = "test_accepted"' in file.read_text()
+    assert 'found_by = "test_hooks.py::test_accepted"' in file.read_text()
     assert lite.check("hooks:receive", "--call", "2", "--baseline", "baseline.toml", "--prune") == []
     assert lite.report["accepted"][0]["reason"] == "each call counts"

@@ -7,6 +7,7 @@ until the fixture is used.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from itertools import count
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import pytest
@@ -68,13 +69,16 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
     marked = dict(marker.kwargs) if marker is not None else {}
     baselines = (one.kwargs["baseline"] for one in request.node.iter_markers("explore") if "baseline" in one.kwargs)
     marked["baseline"] = next(baselines, None)
+    numbers = count(1)
 
     def survives(service: Any, events: Sequence[object] = (), **options: Any) -> Report:
         from bothends.explorer import explore
         from bothends.explorer.functions.callers import is_code
 
         usual: dict[str, Any] = {"modules": [request.module.__name__]} if is_code(service) else {"database": "sqlite://"}
-        options = {"name": request.node.name, "rehearse": True, **usual, **marked, **options}
+        options = {"rehearse": True, **usual, **marked, **options}
+        name = request.node.name if options["baseline"] is None else _name_check(request.node.nodeid, next(numbers))
+        options.setdefault("name", name)
         report = explore(service, events, **options | _baseline_options(request.config, options))
         request.node.user_properties.extend((_STALE, harm) for entry in report.stale for harm in entry.harms)
         if report.unchecked and not report.findings:
@@ -84,6 +88,11 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
         return report
 
     return survives
+
+
+def _name_check(test: str, number: int) -> str:
+    """Returns a name that no other check has. Two of one name would find each other's entries stale."""
+    return test if number == 1 else f"{test} #{number}"
 
 
 def _baseline_options(config: pytest.Config, options: Mapping[str, Any]) -> dict[str, Any]:
