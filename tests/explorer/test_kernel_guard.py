@@ -346,6 +346,26 @@ def f(): pay()
     assert (tcp.next_data(), tcp.next_data()) == (b"x", b"x")
 
 
+IN_A_CYCLE = """
+import gc
+gc.disable()
+class Client:
+    def __del__(self):
+        post(connected(socket.AF_INET, inet(PORT)))
+def f():
+    pay()
+    client = Client()
+    client.itself = client
+"""
+
+
+def test_a_finalizer_that_runs_after_the_last_run_sends_nothing_and_is_told(lite, tcp):
+    lite.write("app.py", C + IN_A_CYCLE, {"PORT": str(tcp.port)})
+    assert (lite.check("app:f", "--budget", "3"), tcp.was_reached()) == (["real_call"], False)
+    run_plainly(lite)
+    assert tcp.was_reached()
+
+
 def test_a_kernel_whose_held_calls_a_signal_interrupts_refuses_too(lite, tcp):
     older = "from bothends.testing.kernel import seccomp\nseccomp._WAIT_KILLABLE_RECV = 1 << 30  # an unknown flag\n"
     lite.write("app.py", older + WEBHOOK, {"PORT": str(tcp.port)})

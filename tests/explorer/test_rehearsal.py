@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.explorer.test_kernel_guard import C, children_of, tcp  # noqa: F401
+from tests.explorer.test_kernel_guard import IN_A_CYCLE, C, children_of, tcp  # noqa: F401
 from tests.waiting import HANG_S
 
 HEAD = (
@@ -93,6 +93,18 @@ def test_in_the_command():
 """,
     )
     assert not tcp.was_reached()
+
+
+def test_finalizers_count_unless_they_are_of_an_earlier_test(lite, tcp):  # noqa: F811
+    tests = """
+def test(survives_every_crash):
+    f()
+    assert survives_every_crash(pay, budget=3).guard == "kernel"
+    with pytest.raises(pytest.fail.Exception, match="(?s)could not check.*a call to"):
+        survives_every_crash(f, budget=3)
+"""
+    passes(lite, IN_A_CYCLE.replace("PORT", str(tcp.port)) + tests)
+    assert (tcp.next_data(), tcp.was_reached()) == (b"x", False)
 
 
 def test_a_script_that_calls_the_command_can_connect_afterwards(lite, tcp):  # noqa: F811

@@ -27,6 +27,7 @@ from typing import NoReturn, TypeVar
 from bothends.explorer.databases import abandon_scratch
 from bothends.explorer.files.open_files import flush_open_files
 from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.ledger import FINDINGS_MAX
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import Line
 from bothends.explorer.world.interrupts import ending_at_once
@@ -80,7 +81,10 @@ class Rehearsal:
         return result
 
     def with_guard(self, report: Report) -> Report:
-        """Returns the report with the guard that was in force."""
+        """Returns the report with the guard that was in force, and with what the kernel has refused since it was made."""
+        told = {reason.story[-1].text for reason in report.unchecked if reason.story}
+        if late := {one.text: _as_reason(one) for one in KERNEL.take_late() if one.text not in told}:
+            report = replace(report, unchecked=(*report.unchecked, *late.values())[:FINDINGS_MAX], stale=())
         return replace(report, guard="python" if self._failure else "kernel", guard_reason=self._failure)
 
     def report_of_refusals(self, name: str, depth: int, seed: int) -> Report:
@@ -108,6 +112,7 @@ def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Res
         seccomp.check_platform()
     except seccomp.Unavailable as error:
         return _Result(failure=str(error))
+    gc.collect()  # else the finalizers of what earlier tests have left would run in both processes, and be refused in one
     with ExitStack() as stack:
         pipe = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         for end in pipe:
@@ -126,7 +131,7 @@ def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Res
             result = _listen(receiver, limit_s, attempts)
         finally:
             _end(child, receiver)
-        attempts |= dict.fromkeys(one.as_attempt() for one in read_refusals(pipe[0]))  # of a child that has hung
+        attempts |= dict.fromkeys(one.as_attempt() for one in read_refusals(pipe[0]))  # of a hung child, or of finalizers
     return result
 
 

@@ -246,12 +246,20 @@ class KernelGuard:
         if self._kept is not None:
             self._kept += refusals[: _KEPT_MAX - len(self._kept)]
         for refusal in refusals:
-            if refusal.thread in self._background and not refusal.has_users_work:
+            if self._is_unrelated(refusal):
                 guard.note_unrelated(refusal.text)
             else:
                 guard.note(refusal.action, refusal.text, _ADVICE, refusal.where)
                 attempts.append(refusal.as_attempt(*guard.handling()))
         self._report(attempts)
+
+    def take_late(self) -> list[Attempt]:
+        """Returns what was refused since the last guard has ended, as in finalizers of what its runs have left."""
+        refusals = read_refusals(self._refusals) if self._control is not None else []
+        return [refusal.as_attempt() for refusal in refusals if not self._is_unrelated(refusal)]
+
+    def _is_unrelated(self, refusal: Refusal) -> bool:
+        return refusal.thread in self._background and not refusal.has_users_work
 
 
 KERNEL = KernelGuard()
