@@ -318,9 +318,14 @@ def f():
     assert tcp.was_reached()
 
 
-def test_a_client_that_tries_only_once_is_told(lite, tcp):
+@pytest.mark.parametrize(
+    "send",
+    [WEBHOOK, C + "def f():\n    with contextlib.suppress(OSError): socket.create_connection(('127.0.0.1', PORT))\n"],
+    ids=["in C", "in Python"],
+)
+def test_a_client_that_tries_only_once_is_told(lite, tcp, send):
     once = "send = f\ndef f():\n    if libc.umask(0o17) != 0o17:  # state that no run resets\n        send()\n    pay()"
-    lite.write("app.py", WEBHOOK + once, {"PORT": str(tcp.port)})
+    lite.write("app.py", send + once, {"PORT": str(tcp.port)})
     assert (refusal(lite)[0], tcp.was_reached()) == (f"a call to {tcp.place}", False)
 
 

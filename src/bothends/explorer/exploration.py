@@ -235,5 +235,7 @@ def _of_function(
     rehearsal.before(lambda: _scout(scout))
     with KERNEL.exempt():
         url = project.read_database()
-    project.scene = simulation = replace(scout, url=url or scratch_file(), modules=project.module_names())
+    refused = [one for one in scout.guard.attempts if one.text.startswith("a call ")]  # databases get stand-ins only now
+    simulation = replace(scout, url=url or scratch_file(), modules=project.module_names(), refused_before=refused)
+    project.scene = simulation
     return simulation

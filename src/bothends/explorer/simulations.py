@@ -38,7 +38,7 @@ from bothends.explorer.world.workers import is_outage
 from bothends.service import Consumer, Service
 from bothends.testing.clients import watched
 from bothends.testing.databases import memory_url
-from bothends.testing.guard import OutsideGuard, Where, is_users
+from bothends.testing.guard import Attempt, OutsideGuard, Where, is_users
 from bothends.testing.http import http_answered
 from bothends.testing.kernel.guard import KERNEL
 from bothends.testing.opened import open_now
@@ -89,6 +89,8 @@ class Simulation:
     """Tables, columns, calls and paths that are not compared."""
     jobs: list[Consumer] = field(default_factory=list)
     """The scheduled jobs that run. ``prepare`` adds them."""
+    refused_before: Sequence[Attempt] = ()
+    """Calls that a trial run has tried. A client that was refused there may not try again."""
     start_s: float = EPOCH_S
     clock: Clock = field(default_factory=Clock)
     recording: Recording = field(default_factory=lambda: Recording({}))
@@ -136,6 +138,7 @@ class Simulation:
             names = files_of(self.services) if project is None else project.sqlite_names()
             self._own_sqlite = OwnSqlite(names, url, self, self.open_before)
         self.guard = OutsideGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling, strict=True)
+        self.guard.attempts |= dict.fromkeys(self.refused_before)
         simulated = installed(self.clock, self._chance, found, self.guard.is_own_thread, self._pause)
         with (
             simulated,
