@@ -1,6 +1,7 @@
 """In a process that goes on, such as pytest's, a forked rehearsal under the kernel's guard comes before the exploration."""
 
 import os
+import re
 import select
 import signal
 import subprocess
@@ -63,6 +64,7 @@ def passes(folder, tests):
     folder.write("test_shop.py", HEAD + patience + tests)
     done = folder.run(*PYTEST)
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
 
 
 def test_code_that_the_kernel_refuses_never_runs_in_pytest_s_process(lite, tcp):  # noqa: F811
@@ -179,7 +181,7 @@ def test_a_case(survives_every_crash, tmp_path):
     ids=["hangs", "crashes", "fails"],
 )
 def test_a_rehearsal_that_shows_nothing_is_not_called_a_guard(lite, in_the_child, reason):
-    passes(
+    said = passes(
         lite,
         f"""
 def test(survives_every_crash):
@@ -193,6 +195,7 @@ def test(survives_every_crash):
     assert (report.guard, {reason!r} in report.guard_reason) == ("python", True), report.guard_reason
 """,
     )
+    assert re.search(f"guard: Python only in test_shop.py::test: .*{reason}", said), said
 
 
 def test_a_process_with_a_channel_of_grpc_can_rehearse(lite):

@@ -21,6 +21,8 @@ Survives: TypeAlias = "Callable[..., Report]"
 
 _STALE = "bothends: stale"
 """The name of a test's property. It reaches the summary from another process too."""
+_PYTHON_ONLY = "bothends: Python only"
+"""Likewise, with the reason why a rehearsal has not guarded the test. A test that passes prints no report."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -36,12 +38,18 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    unguarded: dict[str, dict[str, None]] = {}
     for report in (*terminalreporter.getreports("passed"), *terminalreporter.getreports("failed")):
-        for name, harm in getattr(report, "user_properties", ()):
+        for name, text in getattr(report, "user_properties", ()):
             if name == _STALE:
                 terminalreporter.write_line(
-                    f"stale: {harm} no longer occurs in {report.nodeid}; remove it with --bothends-prune"
+                    f"stale: {text} no longer occurs in {report.nodeid}; remove it with --bothends-prune"
                 )
+            elif name == _PYTHON_ONLY:
+                unguarded.setdefault(text, {})[report.nodeid] = None
+    for reason, (first, *others) in unguarded.items():
+        more = f" and {len(others)} more" if others else ""
+        terminalreporter.write_line(f"guard: Python only in {first}{more}: {reason}")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -81,6 +89,8 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
         options.setdefault("name", name)
         report = explore(service, events, **options | _baseline_options(request.config, options))
         request.node.user_properties.extend((_STALE, harm) for entry in report.stale for harm in entry.harms)
+        if options["rehearse"] and report.guard == "python":
+            request.node.user_properties.append((_PYTHON_ONLY, report.guard_reason))
         if report.unchecked and not report.findings:
             pytest.fail(f"could not check, which is neither a bug nor a pass\n{report}", pytrace=False)
         if not report.ok:
