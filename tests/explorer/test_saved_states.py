@@ -11,6 +11,7 @@ import pytest
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
 from bothends.explorer.databases.saved_states import MASKED, Difference, SavedState, masks_of
+from bothends.explorer.databases.snapshots import TooManyRows
 from bothends.explorer.databases.sqlite.saved_states import tables
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.stories import describe, relative
@@ -95,7 +96,7 @@ def test_numbers_that_the_database_gives_out_are_known() -> None:
 
 
 def test_too_many_rows_are_refused() -> None:
-    with pytest.raises(ValueError, match="more than 10000 rows"):
+    with pytest.raises(TooManyRows, match="more than 10,000 rows"):
         read(
             "create table t (a); with recursive n(i) as (select 1 union all select i + 1 from n where i < 10002)"
             " insert into t select i from n;"

@@ -120,6 +120,7 @@ class Search:
         if _effects(noise) != _effects(self.undisturbed):  # something has expired by then
             noise_s = A_MOMENT_S
             noise, _ = self._watch({}, noise_s=noise_s)
+            self.undisturbed, _ = self._watch({}, detailed=True)  # the one before may have had steps that come once per process
         masks = self._make_masks(self.undisturbed, noise, noise_s)
         self.trials = Trials(self.undisturbed, masks, lambda plan: self._watch(plan)[0])
         self.references = References(

@@ -195,8 +195,11 @@ class Simulation:
         plain = SourceFileLoader.exec_module
 
         def exec_module(loader: SourceFileLoader, module: ModuleType) -> None:
-            plain(loader, module)
-            if is_users(loader.path) and (self.project is not None or dirname(loader.path) in map(dirname, self._files)):
+            if not is_users(loader.path):
+                return plain(loader, module)
+            with self.memory.importing():
+                plain(loader, module)
+            if self.project is not None or dirname(loader.path) in map(dirname, self._files):
                 self._files |= {loader.path}
                 self.memory.add(module)
 

@@ -64,6 +64,11 @@ class Repeat(NamedTuple):
     masks: Masks
     harms: Set[Harm]
 
+    @property
+    def is_whole(self) -> bool:
+        """Whether each call has come to its end. One that fails until it has expired is no measure for other runs."""
+        return self.ending.runaway is None and not any(one.kind == "raises" for one in self.ending.recording.occurrences)
+
 
 @dataclass(slots=True)
 class Assessor:
@@ -81,11 +86,13 @@ class Assessor:
         repeats = list(self._repeats_in(ending.recording))
         repeated = _explained_by(repeats, ending)
         effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
+        if by is By.OUTAGE:  # a day later, values may rightly differ
+            effects = {effect for effect in effects if effect.how is not How.DIFFERENT}
         further = effects - repeated.keys()
         undone = None
         is_in_a_row = all(_BY_FAULT.get(fault) in _IN_A_ROW for fault in evidence.plan.values())
         if ending.runaway is None and further != effects and is_in_a_row:
-            whole = [self._undone(evidence, one, further, by) for one in repeats if one.ending.runaway is None]
+            whole = [self._undone(evidence, one, further, by) for one in repeats if one.is_whole]
             undone = min(whole, key=lambda damage: sum(len(harm.tables) for harm in damage.harms), default=None)
         lacking = Verdict() if undone is None else undone.evidence.verdict
         harms = {effect._replace(by=by) for effect in further if not _is_of_the_retry(effect, lacking)}
@@ -110,7 +117,7 @@ class Assessor:
     def in_a_row(self, meeting: Meeting) -> Repeat | None:
         """Returns the run with two equal calls in a row, if the meeting is between them and the second one has an effect."""
         repeat = self._copy_in_a_row(meeting)
-        return repeat if repeat is not None and repeat.harms and repeat.ending.runaway is None else None
+        return repeat if repeat is not None and repeat.harms and repeat.is_whole else None
 
     def _copy_in_a_row(self, plan: Plan) -> Repeat | None:
         if not isinstance(plan, Meeting) or not plan.other.message.startswith(COPY):

@@ -186,10 +186,10 @@ def _share_out(pool: Sequence[Found], told: Sequence[_Told]) -> None:
 
 
 def _holder(told: Sequence[_Told], found: Found, harm: Harm) -> _Told | None:
-    """Returns the finding whose story shows the harm, or else what it follows from: if possible, one of the same consumer
-    and cause."""
-    showing = [one for one in told if any(shown.covers(harm) for shown in one.shows)]
+    """Returns the finding of the same mistake, else one whose story shows the harm, else what it follows from: if possible, one
+    of the same consumer and cause."""
+    showing = [one for one in told if one.found is not None and found.is_same_mistake(one.found)]
+    showing = showing or [one for one in told if any(shown.covers(harm) for shown in one.shows)]
     showing = showing or [one for one in told if any(shown.covers(other) for shown in one.shows for other in found.follows)]
-    showing = showing or [one for one in told if one.found is not None and found.is_same_mistake(one.found)]
     consumer = found.evidence.consumer
     return max(showing, key=lambda one: (one.finding.consumer == consumer, one.finding.cause is found.cause), default=None)

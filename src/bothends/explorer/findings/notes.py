@@ -13,7 +13,7 @@ from bothends.explorer.simulations import Ending, Simulation
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
 from bothends.explorer.world.boundaries import Kind
 from bothends.explorer.world.meetings import AFTERWARDS, kind_of_message
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.recorder import Occurrence, Recording
 from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
@@ -33,6 +33,8 @@ def listed(names: Iterable[str]) -> str:
 def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, Consumer]) -> Iterator[str]:
     if simulation.project is not None:
         yield from simulation.project.notes(undisturbed.recording)
+    if simulation.own is not None and simulation.own.may_be_periodic and simulation.then is None:
+        yield "if a schedule starts this task, name it with --then too: its next run may do what this one loses"
     if before := simulation.open_before:
         yield f"open before the check began, so what a handler does there may go unseen: {listed(before)}"
     for name in sorted(name for name, consumer in consumers.items() if consumer.at_most_once):
@@ -56,8 +58,17 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
     for one in undisturbed.recording.occurrences:
         if one.kind == "outcome" and one.text.startswith("refused") and simulation.project is not None:
             yield f"undisturbed, {one.message} is {one.text}"
+    if raised := [f"{one.message} raises {one.text}" for one in _errors_of_calls(simulation, undisturbed)]:
+        yield f"undisturbed, {listed(raised)}; it is made again, and what that attempt skips is not checked"
     if logged := [one.text for one in undisturbed.recording.occurrences if one.kind == "logs"]:
         yield f"undisturbed, the code logs an error: {listed(logged)}"
+
+
+def _errors_of_calls(simulation: Simulation, undisturbed: Ending) -> list[Occurrence]:
+    """Returns the errors of calls that have succeeded in a later attempt."""
+    recording = undisturbed.recording
+    errors = (one for one in recording.occurrences if one.kind == "raises" and one.message in recording.accepted)
+    return [] if simulation.project is None else list(errors)
 
 
 def _idle_items(simulation: Simulation, recording: Recording) -> Iterator[str]:

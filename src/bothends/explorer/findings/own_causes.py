@@ -16,6 +16,7 @@ from bothends.explorer.findings.stories import story_of
 from bothends.explorer.loops.code import PRODUCED, OwnCode
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind
+from bothends.explorer.world.meetings import AFTERWARDS
 from bothends.explorer.world.statements import said
 from bothends.testing.stand_ins import Effect
 
@@ -98,12 +99,20 @@ def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
             return Cause.NEW_IDENTITY if difference.table in repeatable and found is not Cause.BEFORE_COMMIT else found
     if only_files_are_doubled(verdict.differences):
         return Cause.FILE_TWICE
+    if not _has_copies(evidence) and _is_redone_afterwards(evidence):
+        return Cause.NO_MARK
     return _of_second_run(evidence, code.is_plain) if _has_copies(evidence) else _of_loss(evidence, struck)
 
 
 def _has_copies(evidence: Evidence) -> bool:
     counts = Counter(b.message for b in evidence.ending.recording.boundaries if b.kind in _GETS)
     return max(counts.values(), default=0) > 1 or any(one.kind == "retries" for one in evidence.ending.recording.occurrences)
+
+
+def _is_redone_afterwards(evidence: Evidence) -> bool:
+    """Returns whether the function of ``then=`` has made rows a second time."""
+    written = subjects_of(b for b in evidence.ending.recording.boundaries if b.message == AFTERWARDS and is_effect(b))
+    return any(subject_named(d.table) in written and len(d.surplus) > len(d.missing) for d in evidence.verdict.differences)
 
 
 def _of_loss(evidence: Evidence, struck: Boundary) -> Cause:

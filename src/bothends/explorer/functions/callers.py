@@ -89,6 +89,7 @@ class CeleryTask(Caller):
             "give the task `acks_late=True, reject_on_worker_lost=True`, so that it comes again after a crash; then check "
             "again that it can run twice"
         )
+        self.may_be_periodic = all(isinstance(one, Arguments) and not (one.positional or one.named) for one in samples)
         if task.acks_late and not task.reject_on_worker_lost:
             self.notes.append("without reject_on_worker_lost=True, Celery drops a task if only its own process is killed")
         if not issubclass(Exception, tuple(getattr(task, "autoretry_for", None) or ())):

@@ -28,7 +28,7 @@ def django_application(environ: dict[str, Any], start_response: Any) -> Iterable
 def admitting(user: str | None, reach: Callable[[object], None]) -> Iterator[None]:
     """Calls ``reach`` with the view to which the request leads."""
     from django.core.handlers.base import BaseHandler
-    from django.http import HttpRequest
+    from django.http import HttpRequest, HttpResponse
 
     resolve = BaseHandler.resolve_request
 
@@ -37,10 +37,15 @@ def admitting(user: str | None, reach: Callable[[object], None]) -> Iterator[Non
         reach(match.func)
         return match
 
+    def answer_plainly(request: HttpRequest, *error: object, status_code: int = 500) -> HttpResponse:
+        """Replaces the page of ``DEBUG``, which is slow, and runs each query that a variable holds."""
+        return HttpResponse(status=status_code)
+
     with replacing() as put:
         put(import_module("django.http.request"), "validate_host", lambda host, allowed: True)
         put(HttpRequest, "_dont_enforce_csrf_checks", True)
         put(BaseHandler, "resolve_request", resolve_request)
+        put(import_module("django.views.debug"), "technical_500_response", answer_plainly)
         if user is not None:
             _log_in(user, put)
         yield

@@ -11,7 +11,7 @@ import warnings
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 from importlib.util import resolve_name
 from os.path import relpath
@@ -57,11 +57,13 @@ class Project:
         self.moved = caller.moved = self._holders.moved
         caller.unrecorded = self._unrecorded
         self._sealed = Sealed()
+        self._imported_by = cache(lambda module: list(_imported_by(module)))
+        """Parses each module once, which takes a second in a large project."""
         self.services = self._services()
 
     def _services(self) -> list[Service]:
         """Returns the services whose outbox or inbox the code may use, or else one that only lends the explorer its tables."""
-        own = _reached(self._caller.modules)
+        own = self._reached(self._caller.modules)
         found = [value for module in own for value in vars(module).values() if issubclass(type(value), Service)]
         if has_django() and sys.modules["django.apps"].apps.is_installed("bothends.django"):
             found.append(import_module("bothends.django.conf").project_service())
@@ -74,10 +76,23 @@ class Project:
         if has_django():
             apps = tuple(f"{app.name}." for app in sys.modules["django.apps"].apps.get_app_configs())
             roots += [name for name in sys.modules if f"{name}.".startswith(apps) and ".migrations" not in name]
-        return [module.__name__ for module in _reached([*self._named, *roots])]
+        return [module.__name__ for module in self._reached([*self._named, *roots])]
 
     def modules(self) -> list[ModuleType]:
-        return _reached(self.module_names())
+        return self._reached(self.module_names())
+
+    def _reached(self, names: Sequence[str]) -> list[ModuleType]:
+        """Returns the user's modules among ``names``, and those from which they have imported something."""
+        found: dict[str, ModuleType] = {}
+        waiting = deque(names)
+        while waiting:
+            name = waiting.popleft()
+            module = sys.modules.get(name)
+            if module is None or name in found or not is_users(getattr(module, "__file__", None) or "<"):
+                continue
+            found[name] = module
+            waiting.extend(self._imported_by(module))
+        return list(found.values())
 
     def roots(self) -> list[object]:
         samples = [one for one in self._caller.messages if isinstance(one, Arguments)]
@@ -195,20 +210,6 @@ class Project:
         if fields := list(self.servers.asked)[:_NAMES_MAX]:
             yield f"their answers have made-up values for {', '.join(fields)}; --answer gives real ones"
         yield from self._caller.notes
-
-
-def _reached(names: Sequence[str]) -> list[ModuleType]:
-    """Returns the user's modules among ``names``, and those from which they have imported something."""
-    found: dict[str, ModuleType] = {}
-    waiting = deque(names)
-    while waiting:
-        name = waiting.popleft()
-        module = sys.modules.get(name)
-        if module is None or name in found or not is_users(getattr(module, "__file__", None) or "<"):
-            continue
-        found[name] = module
-        waiting.extend(_imported_by(module))
-    return list(found.values())
 
 
 def _imported_by(module: ModuleType) -> Iterator[str]:

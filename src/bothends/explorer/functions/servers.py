@@ -114,10 +114,16 @@ def _answer(given: Sequence[_Given], verb: str, path: str, headers: Mapping[str,
     return 200, json.dumps({"id": id, "status": "succeeded", "ok": True, "success": True, _MARK: True}).encode(), more
 
 
-class _Field(str):
-    """Digits, which pass as an id or as a number, and which have fields and items of their own."""
+class MadeUpValue(str):
+    """Digits, which pass as an id or as a number, and which have fields and items of their own. Errors show its name."""
 
     __slots__ = ()
+
+    def __getattr__(self, name: str) -> MadeUpValue:
+        """Only the user's code finds fields so. Libraries ask for attributes to learn what a value is."""
+        if name.startswith("_") or not is_users(sys._getframe(1).f_code.co_filename):
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+        return self
 
     def __getitem__(self, key: Any) -> Any:
         return super().__getitem__(key) if isinstance(key, slice) else self
@@ -134,9 +140,9 @@ class _Fields(dict[str, Any]):
         super().__init__(given)
         self._asked = {} if asked is None else asked
 
-    def __missing__(self, key: object) -> _Field | None:
+    def __missing__(self, key: object) -> MadeUpValue | None:
         self._asked[str(key)] = None
-        return None if _ABSENT.search(str(key)) else _Field(self["id"])
+        return None if _ABSENT.search(str(key)) else MadeUpValue(self["id"])
 
     def __contains__(self, key: object) -> bool:
         return self[str(key)] is not None

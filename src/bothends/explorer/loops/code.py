@@ -59,6 +59,8 @@ class OwnCode:
     acknowledges_first: bool = False
     late_remedy: str = ""
     """How its framework is made to acknowledge after the work."""
+    may_be_periodic: bool = False
+    """Whether it is a task without arguments."""
 
     def invoke(self, message: Any, acknowledge: Callable[[], None]) -> object:
         """Calls the function with one message, and returns a coroutine if that is still to be awaited. Calls ``acknowledge``

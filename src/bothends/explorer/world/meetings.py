@@ -125,7 +125,7 @@ def _others(
         yield Handling(one.consumer, COPY + one.message)
     met: set[tuple[str, str]] = set()
     for other, delivery in delivered.items():
-        if delivery.number <= boundary.number or only not in (None, other):
+        if delivery.number <= boundary.number or other == one or only not in (None, other):
             continue
         if is_call or delivery.kind is Kind.RECEIVE:
             if other.consumer == one.consumer:

@@ -94,6 +94,7 @@ class Memory:
         self._seen: set[int] = set()
         self._keep: list[Any] = []
         self._iterators = Iterators()
+        self._is_importing = False
         self._roots = {module.__name__ for module in modules}
         waiting: deque[tuple[str, Any]] = deque()
         for module in modules:
@@ -112,9 +113,48 @@ class Memory:
         """Records a module that a run has just imported."""
         self._roots.add(module.__name__)
         self._seen.discard(id(module))
+        self._record_late([(module.__name__, module)])
+
+    @contextmanager
+    def importing(self) -> Iterator[None]:
+        """Surrounds an import within a run. A module is imported only once, so what it changes in other modules must outlast
+        a crash, as when it connects to a signal or adds to a registry."""
+        if self._is_importing:
+            yield
+            return
+        before = {note: _content(note) for note in self._notes}
+        self._is_importing = True
+        try:
+            yield
+        finally:
+            self._is_importing = False
+            for note in list(self._notes):
+                held = before[note] if note in before else {key: present(part) for key, part in _held(note).items()}
+                self._keep_changes(note, held, _content(note))
+
+    def _keep_changes(self, note: _Note, before: Mapping[Any, Any], now: Mapping[Any, Any]) -> None:
+        """Makes the step from ``before`` to ``now`` a part of the note. What the run had changed earlier stays out."""
+        fresh = {key: part for key, part in now.items() if key not in before or not _same(part, before[key])}
+        if not fresh and len(now) == len(before):
+            return
+        if note.put is _put_members:
+            known = {id(present(part)) for part in note.held.values()}
+            earlier = set(map(id, before.values())) - known
+            dropped = known - set(map(id, before.values()))
+            members = [part for part in note.held.values() if id(present(part)) in dropped]
+            members += [self._iterators.held(part) for part in now.values() if id(part) not in earlier]
+            note.held.clear()
+            note.held.update(enumerate(members))
+        else:
+            for key in before.keys() - now.keys():
+                note.held.pop(key, None)
+            note.held.update({key: self._iterators.held(part) for key, part in fresh.items()})
+        self._record_late([(note.name, part) for part in fresh.values()])
+
+    def _record_late(self, values: Iterable[tuple[str, Any]]) -> None:
         notes = len(self._notes)
         ports = len(self.ports)
-        self._walk(deque([(module.__name__, module)]))
+        self._walk(deque(values))
         if len(self.ports) > ports:  # the data of its stand-ins must survive crashes
             del self._notes[notes:]
         for note in self._notes[notes:]:
@@ -309,6 +349,18 @@ def _now(owner: Any) -> Mapping[Any, Any]:
     if isinstance(owner, MutableSet):
         return dict(enumerate(sorted(owner, key=id)))
     return dict(enumerate(owner))
+
+
+def _held(note: _Note) -> Mapping[Any, Any]:
+    return {} if isinstance(note.owner, random.Random) else note.held
+
+
+def _content(note: _Note) -> dict[Any, Any]:
+    """Returns a copy of what the owner has now, in the form of its note."""
+    if note.put is _put_attributes or isinstance(note.owner, random.Random):
+        return {name: _attribute(note.owner, name) for name in _held(note)}
+    is_module = isinstance(note.owner, ModuleType)
+    return {key: part for key, part in _now(note.owner).items() if not (is_module and key.startswith("__"))}
 
 
 def _differs(note: _Note) -> bool:

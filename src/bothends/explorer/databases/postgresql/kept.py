@@ -2,12 +2,13 @@
 milliseconds.
 
 Cloning the database takes 70 ms, truncating all tables 40 ms, deleting and inserting rows 1 ms. So rows are deleted and
-inserted, with triggers and foreign keys off. Only tables that have grown are truncated.
+inserted, with triggers and foreign keys off, and only in tables that differ. All tables are truncated once one has grown.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from bothends.explorer.databases.postgresql.server_clock import SCHEMA as CLOCK
 from bothends.stores.steps import Sql, Steps
@@ -16,7 +17,9 @@ __all__ = ["SCHEMA", "can_replace_rows", "keep", "restoring"]
 
 SCHEMA = "bothends_kept"
 _BYTES_MAX = 65_536
-"""Bytes above which a table is truncated, since the space of rows that earlier runs deleted slows down reading."""
+"""Bytes by which a table may grow beyond ``_COPIES_MAX`` times its kept size, since the space of rows that earlier runs deleted
+slows down reading."""
+_COPIES_MAX = 8
 _BUMP = 1_009
 _OURS = f"n.nspname in ('pg_catalog', 'information_schema', '{SCHEMA}', '{CLOCK}') or n.nspname like 'pg\\_%'"
 
@@ -28,6 +31,14 @@ create function {SCHEMA}.shape() returns text language sql stable as $$
     from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = c.relnamespace where not ({_OURS})
 $$;
 """
+
+
+class _Table(NamedTuple):
+    name: str
+    columns: str
+    bytes: int
+    digest: str | None
+    """Of its rows in their order. None if it has none."""
 
 
 def can_replace_rows() -> Steps[bool]:
@@ -50,7 +61,7 @@ def keep(number: int) -> Steps[None]:
         yield Sql(
             "select format('%I.%I', n.nspname, c.relname), (select coalesce(string_agg(quote_ident(a.attname), ', ' "
             "order by a.attnum), '') from pg_attribute a where a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped "
-            "and a.attgenerated = ''), n.nspname from pg_class c join pg_namespace n on n.oid = c.relnamespace "
+            "and a.attgenerated = ''), pg_relation_size(c.oid) from pg_class c join pg_namespace n on n.oid = c.relnamespace "
             f"where c.relkind = 'r' and c.relpersistence <> 't' and not ({_OURS}) order by c.oid"
         )
     ).rows
@@ -61,11 +72,11 @@ def keep(number: int) -> Steps[None]:
             "c.oid"
         )
     ).rows
-    filled: list[tuple[int, str, str]] = []
-    for place, (name, columns, _) in enumerate(tables):
-        found = yield Sql(f"select exists (select from only {name})")
-        if found.rows[0][0]:
-            filled.append((place, name, columns))
+    kept: list[_Table] = []
+    for place, (name, columns, size) in enumerate(tables):
+        ((digest,),) = (yield Sql(_digest(name))).rows
+        kept.append(_Table(name, columns, size, digest))
+        if digest is not None:
             yield Sql(f"create table {SCHEMA}.k{number}_{place} as select {columns} from only {name}", rows=False)
     counted: list[tuple[str, int, bool, int]] = []
     for name, increment, least, most in sequences:
@@ -73,32 +84,34 @@ def keep(number: int) -> Steps[None]:
         bumped = last + increment * _BUMP
         counted.append((name, last, called, bumped if least <= bumped <= most else last))
     found = yield Sql(f"select {SCHEMA}.shape()")
-    yield Sql(_function(number, str(found.rows[0][0]), [row[0] for row in tables], filled, counted), rows=False)
+    yield Sql(_function(number, str(found.rows[0][0]), kept, counted), rows=False)
 
 
-def _function(
-    number: int,
-    shape: str,
-    tables: Sequence[str],
-    filled: Sequence[tuple[int, str, str]],
-    counted: Sequence[tuple[str, int, bool, int]],
-) -> str:
-    every = ", ".join(tables)
-    sizes = ", ".join(f"pg_relation_size('{name}')" for name in tables)
-    lines = [f"truncate {every};" if tables else "null;"]
-    deletes = [f"delete from only {name};" for name in tables] or ["null;"]
-    back = [
-        f"insert into {name} ({columns}) overriding system value select {columns} from {SCHEMA}.k{number}_{place};"
-        for place, name, columns in filled
-        if columns
-    ]
+def _digest(table: str) -> str:
+    return f"select md5(string_agg(row(bothends_row.*)::text, '' order by bothends_row.ctid)) from only {table} bothends_row"
+
+
+def _put_back(table: _Table, copy: str) -> str:
+    name, columns, _, digest = table
+    if digest is None or not columns:
+        return f"delete from only {name};"
+    return (
+        f"if ({_digest(name)}) is distinct from '{digest}' then delete from only {name}; "
+        f"insert into {name} ({columns}) overriding system value select {columns} from {copy}; end if;"
+    )
+
+
+def _function(number: int, shape: str, tables: Sequence[_Table], counted: Sequence[tuple[str, int, bool, int]]) -> str:
+    growths = ", ".join(f"pg_relation_size('{table.name}') - {table.bytes * _COPIES_MAX}" for table in tables)
+    truncate = f"truncate {', '.join(table.name for table in tables)};" if tables else "null;"
+    back = [_put_back(table, f"{SCHEMA}.k{number}_{place}") for place, table in enumerate(tables)]
     plain = [f"perform setval('{name}', {last}, {str(called).lower()});" for name, last, called, _ in counted]
     noisy = [f"perform setval('{name}', {bumped}, true);" for name, _, _, bumped in counted] or ["null;"]
     return (
         f"create function {SCHEMA}.restore_{number}(p_noise boolean, p_afresh boolean) returns boolean language plpgsql as $$ "
         f"begin if {SCHEMA}.shape() <> '{shape}' then return false; end if; "
         "perform set_config('session_replication_role', 'replica', true); "
-        f"if p_afresh or greatest(0, {sizes or '0'}) > {_BYTES_MAX} then {' '.join(lines)} else {' '.join(deletes)} end if; "
+        f"if p_afresh or greatest(0, {growths or '0'}) > {_BYTES_MAX} then {truncate} end if; "
         f"{' '.join(back)} {' '.join(plain)} if p_noise then {' '.join(noisy)} end if; return true; end $$"
     )
 
