@@ -4,15 +4,13 @@ Each piece of code is aimed at a mock of the test's own, and is also run without
 """
 
 import contextlib
-import os
 import select
-import signal
 import socket
 import subprocess
 import sys
 import textwrap
-from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.explorer.test_waiting import waiting
@@ -404,23 +402,18 @@ def test_without_the_kernel_known_clients_are_refused_and_the_report_says_why(li
     assert all(part in (lite.path / "check.html").read_text() for part in ("guard: Python only", reason))
 
 
-def children_of(process):
-    """Goes by each process's parent, since not every kernel lists children."""
-    found = []
-    for status in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):
-            if int(status.read_text().rpartition(")")[2].split()[1]) == process:
-                found.append(int(status.parent.name))
-    return found
+def has_ended(process):
+    try:
+        return not process.is_running() or process.status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
 
 
 def test_no_process_outlives_a_killed_check(tmp_path):
     with waiting(tmp_path, "a lock") as process:
-        (supervisor,) = map(os.pidfd_open, children_of(process.pid))
+        (supervisor,) = psutil.Process(process.pid).children()
         process.kill()
-        has_ended = select.select([supervisor], [], [], HANG_S)[0]
-        os.close(supervisor)
-    assert has_ended
+        assert until(lambda: has_ended(supervisor))
 
 
 def test_a_check_whose_supervisor_is_killed_sends_nothing_and_fails(lite, tcp):
@@ -429,9 +422,9 @@ def test_a_check_whose_supervisor_is_killed_sends_nothing_and_fails(lite, tcp):
     command = [sys.executable, "-B", "-m", "bothends", "--debug", "check", "app:f"]
     with subprocess.Popen(command, cwd=lite.path, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr.readline() == "waiting\n"
-        (supervisor,) = children_of(process.pid)
-        os.kill(supervisor, signal.SIGKILL)
-        until(lambda: ") Z" in Path(f"/proc/{supervisor}/stat").read_text())
+        (supervisor,) = psutil.Process(process.pid).children()
+        supervisor.kill()
+        until(lambda: has_ended(supervisor))
         said = process.communicate(timeout=HANG_S)[1]
     assert (process.returncode != 0, tcp.was_reached()) == (True, False)
     assert "supervisor of the kernel's guard was killed" in " ".join(said.split())

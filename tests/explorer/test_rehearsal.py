@@ -2,16 +2,16 @@
 
 import os
 import re
-import select
 import signal
 import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 
-from tests.explorer.test_kernel_guard import IN_A_CYCLE, C, children_of, tcp  # noqa: F401
-from tests.waiting import HANG_S
+from tests.explorer.test_kernel_guard import IN_A_CYCLE, C, has_ended, tcp  # noqa: F401
+from tests.waiting import HANG_S, until
 
 HEAD = (
     C
@@ -226,8 +226,9 @@ def test_no_process_outlives_its_caller(lite, sent):
     lite.write(
         "app.py",
         """
-        import os, threading
+        import os, signal, threading
         from bothends.explorer import explore
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job ignores it
         began = os.open("began", os.O_WRONLY)
         def f():
             os.write(began, b"x")
@@ -238,10 +239,9 @@ def test_no_process_outlives_its_caller(lite, sent):
     with subprocess.Popen([sys.executable, "-B", "app.py"], cwd=lite.path, stderr=subprocess.DEVNULL) as caller:
         with Path(lite.path, "began").open("rb", buffering=0) as began:
             assert began.read(1) == b"x"
-        (child,) = children_of(caller.pid)
-        left = [os.pidfd_open(one) for one in (child, *children_of(child))]
+        child, supervisor = psutil.Process(caller.pid).children(recursive=True)
         caller.send_signal(sent)
-        ended = [bool(select.select([one], [], [], HANG_S)[0]) for one in left]
-        for one in left:
-            os.close(one)
-    assert ended == [True, True]
+        try:
+            assert until(lambda: has_ended(child) and has_ended(supervisor))
+        finally:
+            caller.kill()
