@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bothends.explorer.databases.saved_states import MASKED, Difference, Row
+from bothends.explorer.findings.folding import folded_reads
 from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
 from bothends.explorer.world.meetings import Meeting
 from bothends.explorer.world.recorder import Occurrence, Recording
@@ -70,6 +71,7 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
     sender = "sender" if any(b.kind is Kind.RECEIVE for b in recording.boundaries) else _BROKER
     lines: list[Line] = []
     attempts = _Attempts(recording)
+    folded = folded_reads(recording.boundaries, plan)
     last: tuple[Boundary, int] | None = None
     for item in recording.in_order():
         if not isinstance(item, Boundary):
@@ -79,6 +81,8 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
             continue
         attempts.end_if(item.kind in _GETS and not item.beside)
         told = list(_of_boundary(item, plan, about, attempts.repeats(item)))
+        if told and item.number in folded:
+            told = [Line(_actor(item), text)] if (text := folded[item.number]) else []
         if marked is not None and item is marked[0]:
             told.append(Line(_actor(item), marked[1], item.where, "fault"))
         if told and lines and told[0].text == lines[-1].text == "writes the inbox row" and item.users:

@@ -9,6 +9,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from bothends.explorer.functions.samples import Request
+from bothends.explorer.functions.startup import without_programs
 from bothends.explorer.functions.web import WebCaller
 
 __all__ = ["AsgiCaller"]
@@ -76,7 +77,7 @@ class AsgiCaller(WebCaller):
         if self._state is None:
             before = asyncio.all_tasks()
             self._lifespans.append(_lifespan(self.app))
-            with self.unrecorded():
+            with self.unrecorded(), without_programs(self.notes):
                 self._state = await anext(self._lifespans[-1])
                 started = asyncio.all_tasks() - before
                 for task in started:

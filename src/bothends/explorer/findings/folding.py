@@ -1,0 +1,42 @@
+"""Shortens a story by folding long rows of reads, such as those of a login or of an ORM's lazy loading."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import groupby
+
+from bothends.explorer.world.boundaries import Boundary, Kind, Plan
+from bothends.explorer.world.statements import is_housekeeping, may_write, said, tables_in
+
+__all__ = ["folded_reads"]
+
+_FOLD_FROM = 4
+_TABLES_MAX = 5
+
+
+def folded_reads(boundaries: Sequence[Boundary], plan: Plan) -> dict[int, str | None]:
+    """Returns the numbers of the reads that a story leaves out. The first of each fold has the text that stands for all.
+
+    Of a row of reads, the last one stays, and so does the last one of each table that the run writes: decisions rest on these.
+    """
+    told = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
+    written = {name for b in told if b.users and b.kind is Kind.SQL and may_write(b.text) for name in tables_in(b.text)}
+    folded: dict[int, str | None] = {}
+    for (is_read, _), group in groupby(told, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
+        reads = list(group) if is_read else []
+        kept = {name: b.number for b in reads for name in tables_in(b.text) & written}
+        hidden = [b for b in reads[:-1] if b.number not in kept.values()]
+        if len(hidden) >= _FOLD_FROM:
+            folded |= dict.fromkeys(b.number for b in hidden)
+            folded[hidden[0].number] = _describe_reads(hidden)
+    return folded
+
+
+def _is_read(b: Boundary) -> bool:
+    return b.users and b.kind is Kind.SQL and said(b.text, users=True).lower().startswith("select") and not may_write(b.text)
+
+
+def _describe_reads(reads: Sequence[Boundary]) -> str:
+    tables = list(dict.fromkeys(name for b in reads for name in sorted(tables_in(b.text))))
+    names = ", ".join([*tables[:_TABLES_MAX], *(["…"] if len(tables) > _TABLES_MAX else [])])
+    return f"... {len(reads)} reads{' of ' + names if names else ''} ..."
