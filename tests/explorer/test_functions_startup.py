@@ -1,7 +1,5 @@
 """The programs that an ASGI application runs when it starts are left out of the check."""
 
-import pytest
-
 APP = """
     import sqlite3
     import subprocess
@@ -11,6 +9,7 @@ APP = """
 
     def migrate():
         subprocess.run(["touch", "migrated"], check=True)
+        assert subprocess.check_output(["mount"], text=True) == ""
 
     @asynccontextmanager
     async def lifespan(app):
@@ -29,16 +28,11 @@ APP = """
 def test_a_program_at_the_start_is_left_out_and_named(lite):
     lite.write("main.py", APP)
     assert lite.check("main:app", "--call", "POST /clear") == []
-    assert "the application runs touch when it starts, which the check leaves out" in lite.report["notes"]
+    assert "the application runs touch when it starts, which the check takes to succeed without output" in lite.report["notes"]
     assert not (lite.path / "migrated").exists()
 
 
-@pytest.mark.parametrize(
-    "change",
-    [("check=True", "capture_output=True"), ("async def clear():", "async def clear():\n    migrate()")],
-    ids=["its output is read", "the route runs it"],
-)
-def test_any_other_program_is_refused(lite, change):
-    lite.write("main.py", APP, [change])
+def test_a_program_that_the_route_runs_is_refused(lite):
+    lite.write("main.py", APP, [("async def clear():", "async def clear():\n    migrate()")])
     assert lite.check("main:app", "--call", "POST /clear") == ["real_write"]
     assert not (lite.path / "migrated").exists()
