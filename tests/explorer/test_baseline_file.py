@@ -6,8 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from bothends.errors import ConfigError
-from bothends.explorer.findings.baseline import Wish
+from bothends.explorer.findings.baseline import BaselineOptions, Wish
 from bothends.explorer.findings.baseline_file import Entry, read_baseline, update_baseline
+from bothends.explorer.findings.reports import Report
 
 TEXT = """\
 # Ours.
@@ -152,3 +153,9 @@ def test_a_wish_names_whole_words():
     assert wish.fits("call POST pay.example:8080/charges doubled by a crash")
     assert not wish.fits("call POST pay.example:8080/charges lost by a crash")
     assert not Wish.parse("orders: a reason that is long").fits("orders_paid lost by a crash")
+
+
+def test_accepting_begins_the_file_also_for_code_without_a_harm(tmp_path):
+    path = tmp_path / "baseline.toml"
+    BaselineOptions.read(path, ["all: known before the check"], False).write(Report("pay", 1, 1, 0, (), 1, 0, True))
+    assert read_baseline(path) == []

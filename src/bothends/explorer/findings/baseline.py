@@ -140,11 +140,11 @@ class BaselineOptions:
         return Baseline(self.entries, self.wishes, name or _fingerprint(samples), codes)
 
     def write(self, report: Report) -> Report:
-        """Adds to the file what the report has accepted, and removes what is stale, if that is asked for. Raises
-        ConfigError."""
+        """Adds to the file what the report has accepted, and removes what is stale, if that is asked for. Accepting
+        begins the file even without a harm, so that the next check finds it. Raises ConfigError."""
         added = report.accepted if self.wishes else ()
         removed = report.stale if self.prune else ()
-        if self.path is None or not (added or removed):
+        if self.path is None or not (added or removed or (self.wishes and report.ok and not self.path.exists())):
             return report
         update_baseline(self.path, added, removed)
         pruned = (f"removed from the baseline: {harm}" for entry in removed for harm in entry.harms)
