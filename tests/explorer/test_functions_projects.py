@@ -115,6 +115,8 @@ def test_what_the_next_periodic_run_doubles_is_not_blamed_on_the_acknowledgement
     lite.write("tasks.py", code)
     causes = lite.check("tasks:settle", "--then", "tasks:settle")
     assert ("no_mark" in causes, "acknowledged_first" in causes) == (True, False), lite.report
+    (finding,) = (one for one in lite.report["findings"] if one["cause"] == "no_mark")
+    assert str(finding["story"]).count("insert into stock") == 2
 
 
 SIGNED = """

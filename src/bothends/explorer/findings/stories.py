@@ -9,7 +9,7 @@ from pathlib import Path
 from bothends.explorer.databases.saved_states import MASKED, Difference, Row
 from bothends.explorer.findings.folding import folded_reads
 from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
-from bothends.explorer.world.meetings import Meeting
+from bothends.explorer.world.meetings import AFTERWARDS, Meeting
 from bothends.explorer.world.recorder import Occurrence, Recording
 from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import is_housekeeping, said
@@ -126,6 +126,7 @@ def _about(recording: Recording, plan: Plan) -> set[tuple[str, str]]:
     about = {(b.consumer, message) for b in recording.applied if b.message for message in recording.members(b.message)}
     about |= {(one.consumer, one.message) for one in recording.occurrences if one.kind == "raises"}
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.beside}
+    about |= {(b.consumer, b.message) for b in recording.boundaries if b.message == AFTERWARDS and recording.applied}
     if isinstance(plan, Meeting):
         about.add(plan.other)
     if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY, Fault.FIRES_FIRST):  # and the later ones
