@@ -88,6 +88,28 @@ RIGHT = {
     "two writers": """
         with ThreadPoolExecutor(2) as pool:
             list(pool.map(lambda id: sql("update orders set paid = true where id = ?", id), [7, 8]))""",
+    "a sleep within a transaction": """
+        def pay(id):
+            with transaction() as db:
+                db.execute("update orders set paid = true where id = ?", [id])
+                sleep(0.1)
+        with ThreadPoolExecutor(2) as pool:
+            list(pool.map(pay, [7, 8]))""",
+    "a simple queue": """
+        thread = started(lambda box=(box := queue.SimpleQueue()): box.put("7"))
+        work(0, box.get(timeout=0.9))
+        thread.join()""",
+    "a callback of a future": """
+        box = queue.Queue()
+        with ThreadPoolExecutor() as pool:
+            pool.submit(int).add_done_callback(lambda _: (sleep(60), box.put("7")))
+            work(0, box.get())""",
+    "a hook for errors": """
+        errors = []
+        threading.excepthook = lambda ended: errors.append(ended.exc_value)
+        started(work).join()
+        if errors:
+            raise errors[0]""",
 }
 WRONG = {
     "nobody waits": ("started(work)", ["left_running"]),
@@ -95,6 +117,7 @@ WRONG = {
     "it gives up waiting": ("started(work).join(1)", ["left_running"]),
     "a quick job": ("ThreadPoolExecutor().submit(outside.put_state, '7')", ["left_running"]),
     "the error stays in the thread": ("started(work).join()", ["swallowed"]),
+    "the error stays in the future": ("with ThreadPoolExecutor() as pool: pool.submit(work)", ["swallowed"]),
     "a failed thread never answers": (
         "done = threading.Event(); started(lambda: (work(), done.set())); done.wait()",
         ["no_end"],
@@ -121,6 +144,17 @@ COROUTINES = {
             await asyncio.sleep(1)
             await asyncio.to_thread(outside.put_state, "7")
             task.cancel()""",
+    "a heartbeat in a thread": """
+        stop = threading.Event()
+        def beating():
+            while not stop.wait(600):
+                beat()
+        thread = started(beating)
+        try:
+            await asyncio.to_thread(outside.put_state, "7")
+        finally:
+            stop.set()
+            thread.join()""",
 }
 
 
@@ -134,6 +168,7 @@ def test_right_code_with_threads_has_no_finding(lite, name):
 def test_wrong_code_with_threads_is_found(lite, name):
     body, causes = WRONG[name]
     assert causes_of(lite, f"{WORK}def f():\n    {body}") == causes, lite.report
+    assert any("future.result()" in one["remedy"] for one in lite.report["findings"]) == (causes == ["swallowed"])
 
 
 @pytest.mark.parametrize("name", COROUTINES)
@@ -156,3 +191,65 @@ def test_a_thread_from_before_the_check_gets_time_to_answer(lite):
             outside.put_state("7")
     """
     assert causes_of(lite, code) == [], lite.report
+
+
+@pytest.mark.parametrize("asking", ["ask()", "with ThreadPoolExecutor() as pool: pool.submit(ask).result()"])
+def test_an_event_loop_from_before_the_check_gets_time_to_answer(lite, asking):
+    code = f"""
+        import asyncio
+        threading.Thread(target=(loop := asyncio.new_event_loop()).run_forever, daemon=True).start()
+        def ask():
+            asyncio.run_coroutine_threadsafe(asyncio.sleep(0.03), loop).result(timeout=600)
+        def f():
+            {asking}
+            outside.put_state("7")
+    """
+    assert causes_of(lite, code) == [], lite.report
+
+
+def test_a_job_in_a_pool_from_before_the_check_sleeps_no_real_time(lite):
+    code = f"{WORK}(pool := ThreadPoolExecutor(1)).submit(int).result()\ndef f(): pool.submit(sleep, 9999).result(); work()"
+    assert causes_of(lite, code) == [], lite.report
+
+
+@pytest.mark.parametrize("idling", ["queue.SimpleQueue().get()", "time.sleep(9999)"])
+def test_an_idle_thread_from_before_the_check_keeps_no_sleep_real(lite, idling):
+    code = f"""
+        threading.Thread(target=lambda: {idling}, daemon=True).start()
+        def f():
+            threading.Event().wait(9999)
+            outside.put_state("7")
+    """
+    assert causes_of(lite, code) == [], lite.report
+
+
+def test_nothing_stays_simulated_after_an_exploration(lite):
+    lite.write("late.py", "from time import sleep, time")
+    program = """
+        import concurrent.futures, queue, threading, time
+        from bothends import Service, event
+        from bothends.explorer import explore
+        from dataclasses import dataclass
+        @event("order.paid", key="id", topic="orders")
+        @dataclass
+        class Paid:
+            id: str
+        service = Service("shop")
+        @service.consumer("stock").handle(Paid)
+        def take(paid, ctx):
+            import late
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                pool.submit(late.sleep, 9999).result()
+            late.sleep(9999)
+        owners = time, queue, threading.Condition, threading.Thread, concurrent.futures.ThreadPoolExecutor
+        def functions():
+            return [id(threading._time), *(id(value) for owner in owners for value in vars(owner).values() if callable(value))]
+        before = functions()
+        for _ in range(2):
+            assert not explore(service, [Paid("7")], budget=3).findings
+        import late
+        print(functions() == before, threading.active_count(), time.time() <= late.time() <= time.time())
+    """
+    lite.write("twice.py", program)
+    done = lite.run("twice")
+    assert done.stdout == "True 1 True\n", done.stderr

@@ -11,7 +11,7 @@ from bothends.explorer.findings.harms import Harm
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import describe, line_at, story_of
-from bothends.explorer.findings.traits import Trait, call_at_hand, traits_of_rows
+from bothends.explorer.findings.traits import Trait, call_at_hand, traits_of_rows, traits_of_threads
 from bothends.explorer.loops.code import OwnCode
 from bothends.explorer.world.boundaries import Fault, Kind
 from bothends.explorer.world.meetings import kind_of_message
@@ -90,7 +90,7 @@ class Found:
             b.consumer == evidence.consumer and said(b.text, users=b.users) == "notes that the outside call begins"
             for b in undisturbed.boundaries
         )
-        traits |= traits_of_rows(evidence) | (Trait.ONCE if once else Trait.ANY)
+        traits |= traits_of_rows(evidence) | traits_of_threads(recording) | (Trait.ONCE if once else Trait.ANY)
         is_declared = self.cause is Cause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first  # by its decorator
         where = None if is_declared else self._guilty_line(recording, undisturbed)
         return Finding(

@@ -138,7 +138,11 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
         Trait.DJANGO: "make all changes of the request within one `transaction.atomic()`",
         Trait.SQLALCHEMY: "make all changes of the request in one session, with one `commit()` at the end",
     },
-    Cause.SWALLOWED: {Trait.OWN: "let the error out, so that the work is tried again: end the except clause with `raise`"},
+    Cause.SWALLOWED: {
+        Trait.THREAD: "pass the thread's error on, so that the work is tried again: submit the work to a ThreadPoolExecutor, "
+        "and let `future.result()` raise",
+        Trait.OWN: "let the error out, so that the work is tried again: end the except clause with `raise`",
+    },
     Cause.FAILS: {
         Trait.PLAIN | Trait.HTTP: "give the answer that the code expects from the server with --answer (in pytest: stand_ins=)",
         Trait.PLAIN: "give sample arguments with which the code succeeds, on rows that are in the database",

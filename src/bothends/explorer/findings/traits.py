@@ -10,9 +10,11 @@ from bothends.explorer.databases import is_postgresql
 from bothends.explorer.findings.causes import Evidence
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.simulations import Simulation
+from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.threads import THREAD_ENDS
 from bothends.testing.stand_ins import Effect, OutsideCall, Role
 
-__all__ = ["Trait", "call_at_hand", "traits_of_call", "traits_of_rows", "traits_of_simulation"]
+__all__ = ["Trait", "call_at_hand", "traits_of_call", "traits_of_rows", "traits_of_simulation", "traits_of_threads"]
 
 _SQLALCHEMY = ("sqlalchemy", "sqlmodel", "flask_sqlalchemy")
 
@@ -34,6 +36,8 @@ class Trait(enum.Flag):
     QUEUE = enum.auto()
     DOUBLED_ROW = enum.auto()
     """All that is wrong is a row which is there twice."""
+    THREAD = enum.auto()
+    """An error has ended a thread or a job of a pool."""
 
 
 def traits_of_simulation(simulation: Simulation) -> Trait:
@@ -67,6 +71,11 @@ def traits_of_call(call: OutsideCall | None) -> Trait:
     if call.role is Role.TASK or call.effect is Effect.ONCE:
         return Trait.QUEUE
     return Trait.MAIL if call.name == "send_mail" else Trait.ANY
+
+
+def traits_of_threads(recording: Recording) -> Trait:
+    has_failed = any(one.kind == "tells" and one.text.startswith(THREAD_ENDS) for one in recording.occurrences)
+    return Trait.THREAD if has_failed else Trait.ANY
 
 
 def traits_of_rows(evidence: Evidence) -> Trait:

@@ -111,7 +111,13 @@ def installed(
 
     def simulate(owner: Any, name: str, simulated: Callable[..., Any]) -> None:
         real = getattr(owner, name)
-        put(owner, name, lambda *arguments: (simulated if takes_part() else real)(*arguments))
+
+        def read(*arguments: Any) -> Any:
+            if not undo:  # a module that was imported during the block has kept this function
+                return getattr(owner, name)(*arguments)
+            return (simulated if takes_part() else real)(*arguments)
+
+        put(owner, name, read)
         for module in modules:
             for alias in [alias for alias, value in vars(module).items() if value is real]:
                 put(module, alias, getattr(owner, name))
@@ -127,7 +133,7 @@ def installed(
         simulate(time, "monotonic_ns", lambda: int(clock.monotonic_s() * 1e9))
         if hasattr(time, "clock_gettime"):  # not on Windows
             simulate(time, "clock_gettime", lambda _: clock.monotonic_s())
-        _install_sleep(clock, modules, put, takes_part, pause)
+        _install_sleep(clock, modules, put, lambda: bool(undo) and takes_part(), pause)
         simulate(os, "urandom", chance.randbytes)
         simulate(random, "_urandom", chance.randbytes)
         put(outages, "_outages", {})  # a remembered outage would read the clock, which moves it
@@ -139,6 +145,7 @@ def installed(
     finally:
         for one in reversed(undo):
             one()
+        undo.clear()
         random.setstate(state)
         for log, level in levels.items():
             log.setLevel(level)
@@ -176,7 +183,7 @@ def _install_sleep(
 
     async def sleep(delay: float, result: Any = None) -> Any:
         if not takes_part():
-            return await plain(delay, result)
+            return await (plain if asyncio.sleep is sleep else asyncio.sleep)(delay, result)  # that of a later exploration
         if is_users(sys._getframe(1).f_code.co_filename):
             pause()
         await sleeps.sleep(delay)

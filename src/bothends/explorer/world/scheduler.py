@@ -11,6 +11,7 @@ import linecache
 import math
 import os
 import re
+import selectors
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -35,9 +36,14 @@ WAITS_MAX = 100_000
 _LOOK_S = 0.005
 _POLL_S = 0.02
 """Real seconds that a sleep leaves to a busy thread from before the check."""
+_SELECT_S = 0.1
+"""Real seconds after which an idle event loop is taken to wait for another thread."""
 _FRAMES_MAX = 400
-_LOCKING = re.compile(r"^\s*with\b|\.acquire\(|\.get\(\)")
+_LOCKING = re.compile(r"^\s*with\b|\.acquire\(|\.get\((\)|timeout=|block=|True\b)")
+_SLEEPING = re.compile(r"sleep\(")
 _EXPLORER = os.path.dirname(os.path.dirname(__file__))
+_DIRECTING = {__file__, os.path.join(_EXPLORER, "runs.py"), os.path.join(_EXPLORER, "world", "turns.py")}
+"""A thread with one of these files on its stack takes turns, or does the run."""
 
 
 class Until(enum.Enum):
@@ -208,43 +214,59 @@ class Scheduler:
         actor = min(self._queue, key=self._due_s)
         wait = actor.wait
         if wait is None or self._due_s(actor) == math.inf:
-            if self._has_others and not running and not self._is_ending and not self._strangers_work(TURN_S):
+            if self._has_others and not running and not self._is_ending and not self._strangers_work(is_patient=True):
                 self.error = Runaway("the code waits for ever, for a thread that has ended or waits too")
             return None
         waited_s = perf_counter() - wait.began_s
         if wait.until is Until.TIMEOUT:
-            is_early = waited_s < wait.timeout_s and (bool(running) or self._strangers_work(_LOOK_S))
+            has_sleeper = any(one.wait is not None and one.wait.until is Until.SLEPT for one in self._queue)
+            is_patient = self._has_others and not has_sleeper  # no answer can come but a stranger's
+            is_early = waited_s < wait.timeout_s and (bool(running) or self._strangers_work(is_patient=is_patient))
         elif not all(one.wait is None and _is_locked_out(one) for one in running):
             is_early = waited_s < min(wait.timeout_s, TURN_S)
         else:
-            is_early = waited_s < min(wait.timeout_s, _POLL_S) and self._strangers_work(_LOOK_S, only_users=True)
+            is_early = waited_s < min(wait.timeout_s, _POLL_S) and self._strangers_work(only_users=True)
         if is_early:
             return None
         self._clock.forward(wait.due_s - self._clock.passed_s)
         return actor
 
-    def _strangers_work(self, rest_s: float, *, only_users: bool = False) -> bool:
-        """Returns whether a thread that takes no turns, such as one from before the check, is in the user's code or has moved
-        within ``rest_s`` real seconds."""
+    def _strangers_work(self, *, is_patient: bool = False, only_users: bool = False) -> bool:
+        """Returns whether a thread that takes no turns, such as one from before the check, runs the user's code or has just
+        moved. With ``is_patient``, a sleep counts as work, and a thread must rest for a whole turn."""
         tops = []
+        is_busy = False
         for top in sys._current_frames().values():
             files = [frame.f_code.co_filename for frame in frames_from(top)]
-            if not any(file.startswith(_EXPLORER) for file in files) and (not only_users or any(map(is_users, files))):
+            has_users = any(map(is_users, files))
+            is_left_out = not has_users and (only_users or any(file.startswith(_EXPLORER) for file in files))
+            if _DIRECTING.isdisjoint(files) and not is_left_out:
                 tops.append(top)
+                is_busy |= has_users and not _waits(top) and (is_patient or not _is_at(top, _SLEEPING))
         places = [(id(top), top.f_lasti) for top in tops]
         if places != self._strangers[0]:
             self._strangers = places, perf_counter()
-        has_moved = bool(tops) and perf_counter() - self._strangers[1] < rest_s
-        return has_moved or any(is_users(top.f_code.co_filename) for top in tops)
+        are_idle_workers = all(top.f_globals.get("__name__") == "concurrent.futures.thread" for top in tops)
+        rest_s = TURN_S if is_patient and not are_idle_workers else _LOOK_S
+        return is_busy or (bool(tops) and perf_counter() - self._strangers[1] < rest_s)
+
+
+def _is_at(frame: FrameType, pattern: re.Pattern[str]) -> bool:
+    return pattern.search(linecache.getline(frame.f_code.co_filename, frame.f_lineno)) is not None
+
+
+def _waits(top: FrameType) -> bool:
+    return top.f_code.co_filename in (threading.__file__, selectors.__file__) or _is_at(top, _LOCKING)
 
 
 def _is_locked_out(actor: Actor) -> bool:
-    """Returns whether a thread stays at a line that takes a lock. Python does not tell who waits for one."""
+    """Returns whether a thread stays at a line that takes a lock, or in an idle event loop. Python does not tell who waits."""
     if (frame := sys._current_frames().get(actor.ident or 0)) is None or frame.f_code.co_filename.startswith(_EXPLORER):
         return False
     place = frame.f_code, frame.f_lasti
     if place != actor.place[0]:
         actor.place = place, perf_counter()
-    if perf_counter() - actor.place[1] < _LOOK_S or frame.f_code.co_filename == threading.__file__:
-        return False
-    return _LOCKING.search(linecache.getline(frame.f_code.co_filename, frame.f_lineno)) is not None
+    stays_s = perf_counter() - actor.place[1]
+    if frame.f_code.co_filename == selectors.__file__:
+        return stays_s >= _SELECT_S
+    return stays_s >= _LOOK_S and frame.f_code.co_filename != threading.__file__ and _is_at(frame, _LOCKING)

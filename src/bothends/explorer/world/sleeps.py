@@ -59,10 +59,14 @@ class Sleeps:
 def _works(task: asyncio.Task[Any]) -> bool:
     """Returns whether a task of the user's can run, or waits for something other than tasks, such as a database."""
     files = []
+    name = ""
     step: Any = task.get_coro()
     while (frame := getattr(step, "cr_frame", None) or getattr(step, "gi_frame", None)) is not None:
         files.append(frame.f_code.co_filename)
+        name = frame.f_code.co_qualname
         step = getattr(step, "cr_await", None) or getattr(step, "gi_yieldfrom", None)
     if getattr(task, "_fut_waiter", None) is None:
         return any(map(is_users, files)) or files == [os.path.join(os.path.dirname(__file__), "clock.py")]
+    if name == "TaskGroup.__aexit__":  # also that of anyio
+        return False
     return any(map(is_users, files)) and not (is_users(files[-1]) or files[-1] in _BETWEEN_TASKS)

@@ -30,8 +30,10 @@ from bothends.testing.guard import OutsideGuard, Where, is_users
 from bothends.testing.leftovers import Job
 from bothends.testing.patches import replacing
 
-__all__ = ["scheduling"]
+__all__ = ["THREAD_ENDS", "scheduling"]
 
+THREAD_ENDS = "a thread ends with "
+"""Begins the line of a story in which an error leaves a thread, or a job of a pool."""
 _STANDARD = sysconfig.get_path("stdlib")
 _PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
 _WRAPPERS = (__file__, clients.__file__, leftovers.__file__)
@@ -99,7 +101,10 @@ def scheduling(scene: Scene, modules: Iterable[ModuleType]) -> Iterator[None]:
         ):
             put(owner, name, _with_plain(method, getattr(owner, name)))
         put(scene.guard, "before_end", threads.end)
-        yield
+        try:
+            yield
+        finally:
+            threads.is_over = True
 
 
 def _with_plain(method: Callable[..., Any], plain: Callable[..., Any]) -> Callable[..., Any]:
@@ -110,6 +115,7 @@ class _Threads:
     def __init__(self, scene: Scene) -> None:
         self._scene = scene
         self.plain_sleep = time.sleep
+        self.is_over = False
         self._plain_join = threading.Thread.join
         self._own = _OfThread()
         self._teams: dict[bool, _Team] = {}
@@ -170,18 +176,41 @@ class _Threads:
         added[1].is_awaited = True
         with self._starting(*added):
             future = plain(pool, self._run, *added, partial(job, *more, **named))
-        future.add_done_callback(lambda _: _finish(*added))
+        future.add_done_callback(partial(self._end_job, *added))
         return future
+
+    def _end_job(self, team: _Team, started: _Started, future: Any) -> None:
+        """Calls the future's other callbacks first, since they belong to the job's turn."""
+        own = self._own
+        before = own.team, own.started
+        if started.actor.ident == threading.get_ident():  # else another thread cancels it
+            own.team, own.started = team, started
+        callbacks = future._done_callbacks[1:]
+        del future._done_callbacks[1:]
+        try:
+            for callback in callbacks:
+                with suppress(Crash, Runaway):  # it would end the pool's thread
+                    future.add_done_callback(callback)
+        finally:
+            own.team, own.started = before
+            _finish(team, started)
 
     def _run(self, team: _Team, started: _Started, function: Callable[[], object]) -> object:
         own = self._own
         own.team = team
         own.started = started
+        self._scene.guard.started(threading.current_thread())  # a pool's thread may be older than the check
         try:
             team.scheduler.begin(started.actor)
             return function()
         except Runaway as error:
             team.scheduler.error = error
+            raise
+        except Exception as error:
+            recording = self._scene.recording
+            if recording.applied or started.pool is None:
+                said = f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
+                recording.note("tells" if recording.applied else "logs", THREAD_ENDS + said)
             raise
         finally:
             own.team = own.started = None
@@ -193,14 +222,14 @@ class _Threads:
             steps = len(recording.boundaries)
             try:
                 function()
-            except Exception as error:  # Python would only print it
-                said = f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
-                recording.note("tells" if recording.applied else "logs", f"a thread ends with {said}")
-            started.is_awaited |= steps == len(recording.boundaries)
+            finally:
+                started.is_awaited |= steps == len(recording.boundaries)
 
         try:
             with suppress(Crash, Runaway):  # the recording or the scheduler knows
                 self._run(team, started, run)
+        except Exception as error:
+            _call_users_hook(error)
         finally:
             team.dying.append(threading.current_thread())
             _finish(team, started)
@@ -213,7 +242,7 @@ class _Threads:
     def _wait(self, until: Until, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
         own = self._own
         clock = self._scene.clock
-        team = self._find_team() or _Team(Scheduler(clock, self._scene.recording))
+        team = self._find_team() or _Team(Scheduler(clock, Recording({})))  # no crash ends a wait that is alone
         began_s = clock.passed_s
         has_met = team.scheduler.wait(own.started.actor if own.started else team.scheduler.first, until, is_met, timeout_s)
         if until is Until.TIMEOUT:
@@ -224,25 +253,33 @@ class _Threads:
 
     def sleep(self, seconds: float, /) -> None:
         files = [frame.f_code.co_filename for frame in frames_from(sys._getframe(1))]
-        if not self._takes_part() or not any(is_users(file) or file.startswith(_PACKAGE) for file in files):
+        if self.is_over:  # a module that was imported during the check has kept this function
+            time.sleep(seconds)
+        elif not self._takes_part() or not any(is_users(file) or file.startswith(_PACKAGE) for file in files):
             self.plain_sleep(seconds)
-        elif self._find_team() is not None or (self._scene.recording.running and is_users(files[0])):
+        elif self._find_team() is not None or (self._scene.recording.running and is_users(next(_callers()).f_code.co_filename)):
             self._wait(Until.SLEPT, lambda: False, seconds)
         else:
             self._scene.clock.forward(seconds)
 
     def _choose_end(self, timeout_s: float | None, *, is_event: bool = False) -> Until | None:
-        """Returns how a wait of this thread ends, or None if it is left to Python."""
+        """Returns how a wait of this thread ends, or None if it is left to Python.
+
+        Without a team, only a thread that takes no turns can end the wait, so its timeout is real. The exception is an event on
+        which the handler itself waits, since that is a way to sleep.
+        """
         has_team = self._find_team() is not None
-        if not self._takes_part() or (timeout_s is None and not has_team):
+        if not self._takes_part() or not (has_team or (is_event and timeout_s is not None)):
             return None
         files = (frame.f_code.co_filename for frame in _callers())
         file = next((file for file in files if "-packages" in file or not file.startswith(_STANDARD)), None)
-        if (file is None and has_team) or (file is not None and is_users(file)):
+        is_direct = file is None or is_users(file)
+        if not has_team:
+            is_main = threading.current_thread() is threading.main_thread()
+            return Until.TIMEOUT if is_main or (is_direct and self._scene.guard.is_handling()) else None
+        if is_direct:
             return Until.TIMEOUT
-        if is_event and not has_team and threading.current_thread() is threading.main_thread():
-            return Until.TIMEOUT  # a library's way to sleep
-        return Until.REAL_TIMEOUT if has_team and not (file or "").startswith(_PACKAGE) else None
+        return None if (file or "").startswith(_PACKAGE) else Until.REAL_TIMEOUT
 
     def wait(self, plain: Callable[..., bool], condition: Any, timeout: float | None = None) -> bool:
         is_event = sys._getframe(2).f_code is threading.Event.wait.__code__
@@ -318,6 +355,13 @@ class _Threads:
                 job.end()
             if isinstance(one.work, threading.Thread) and one.work.ident is not None:
                 one.work.join(LAST_TURN_S if one.actor.is_done else 0.0)
+
+
+def _call_users_hook(error: Exception) -> None:
+    """Python's own hook and pytest's would only print the error, which the story has."""
+    hook = threading.excepthook
+    if is_users(getattr(getattr(hook, "__code__", None), "co_filename", "<")):
+        hook(threading.ExceptHookArgs((type(error), error, error.__traceback__, threading.current_thread())))
 
 
 def _finish(team: _Team, started: _Started) -> None:

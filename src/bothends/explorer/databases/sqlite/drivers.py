@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+import time
 import weakref
 from collections.abc import Callable, Coroutine
-from functools import cache
+from functools import cache, partial
 from typing import Any, TypeVar
 
 from bothends.explorer.databases.connections import Explored, ExploredAsyncConnection, ExploredConnection, Scene
@@ -25,6 +26,9 @@ from bothends.stores.sqlite.guard import GuardedSqlite
 from bothends.testing.guard import OutsideRefused
 
 __all__ = ["ExploredSqliteStore", "broken_sqlite", "probed_sqlite", "without_attaching", "without_waiting"]
+
+_TRIES = 50
+"""How often a statement asks for a lock within the busy timeout."""
 
 
 C = TypeVar("C", bound="ExploredSqlite | ExploredAiosqlite")
@@ -74,7 +78,19 @@ def _locked(error: sqlite3.Error) -> bool:
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 
 
-def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False) -> Any:
+def _wait_for_lock(scene: Scene, do: Callable[[], Any]) -> Any:
+    """Repeats a statement that is locked out, with simulated sleeps in which another thread of the handler can commit."""
+    for _ in range(_TRIES - 1):
+        try:
+            return do()
+        except sqlite3.OperationalError as error:
+            if not _locked(error) or scene.recording.is_beside:
+                raise
+        time.sleep(BUSY_TIMEOUT_MS / 1e3 / _TRIES)
+    return do()
+
+
+def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False, is_single: bool = False) -> Any:
     scene: Scene | None = driver.scene
     if scene is None or driver.ours or not scene.recording.running:
         return do()
@@ -90,19 +106,22 @@ def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = Fal
             sqlite3.Connection.rollback(driver)
         return broken_sqlite(lost=False)
 
+    began_s = scene.clock.passed_s
     try:
-        return scene.recording.through(kind, text, do, fail, users=True, durable=durable)
+        return scene.recording.through(
+            kind, text, partial(_wait_for_lock, scene, do) if is_single else do, fail, users=True, durable=durable
+        )
     except sqlite3.OperationalError as error:
         if _locked(error) and scene.recording.is_beside:
             scene.recording.give_up()  # it would wait for the first one's commit, so they run one after the other
         if _locked(error):
-            scene.clock.forward(BUSY_TIMEOUT_MS / 1e3)
+            scene.clock.forward(began_s + BUSY_TIMEOUT_MS / 1e3 - scene.clock.passed_s)
         raise
 
 
 class _Cursor(sqlite3.Cursor):
     def execute(self, sql: str, *parameters: Any) -> Any:
-        return _users(self.connection, sql, lambda: super(_Cursor, self).execute(sql, *parameters))
+        return _users(self.connection, sql, lambda: super(_Cursor, self).execute(sql, *parameters), is_single=True)
 
     def executemany(self, sql: str, *parameters: Any) -> Any:
         return _users(self.connection, sql, lambda: super(_Cursor, self).executemany(sql, *parameters))
