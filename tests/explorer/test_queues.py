@@ -31,3 +31,22 @@ def test_a_short_delay_does_not_wait_for_the_commit_and_a_result_comes(delay_s, 
         db.executescript("create table bills (paid); insert into bills values (0)")
     report = explore(pay, [delay_s])
     assert [finding.cause for finding in (*report.findings, *report.unchecked)] == causes, str(report)
+
+
+def test_a_queue_that_is_imported_only_within_the_function_has_its_stand_in(lite):
+    lite.warm = None
+    lite.write("tasks.py", "import huey\napp = huey.MemoryHuey()\n@app.task()\ndef thank(): ...")
+    lite.write(
+        "shop.py",
+        """
+        import contextlib, sqlite3
+
+        def pay():
+            with contextlib.closing(sqlite3.connect("shop.db", isolation_level=None)) as db:
+                if db.execute("update orders set paid = true where not paid").rowcount:
+                    from tasks import thank
+                    thank()
+        """,
+    )
+    lite.check("shop:pay")
+    assert "call thank.delay lost by a crash" in str(lite.report["findings"])

@@ -30,7 +30,8 @@ __all__ = ["Holders"]
 
 _UNSEEN = ("psycopg2._psycopg", "MySQLdb._mysql", "pyodbc", "oracledb", "cx_Oracle")
 """Drivers that connect in C, where the guard cannot refuse them."""
-_LATE = ("urllib3", "httpx", "celery", "sqlalchemy", "psycopg2", "MySQLdb", "pyodbc", "oracledb", "cx_Oracle")
+_QUEUES = ("celery", "huey", "rq", "dramatiq")
+_LATE = ("urllib3", "httpx", *_QUEUES, "sqlalchemy", "psycopg2", "MySQLdb", "pyodbc", "oracledb", "cx_Oracle")
 """Libraries that must be watched even if the code imports them only when it is called."""
 _COPIED = {
     id(value): (module, name)
