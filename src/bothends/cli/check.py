@@ -132,7 +132,7 @@ def check(
         KERNEL.start()
     with ending_at_once(abandon_scratch):
         for one in checks:
-            with contextlib.redirect_stdout(_Nowhere()), shown_on(sys.stderr, name):
+            with contextlib.redirect_stdout(io.TextIOWrapper(_Nowhere(), "utf-8", "replace")), shown_on(sys.stderr, name):
                 reports.append(one())
             if not json:
                 output.say(as_text(reports[-1]))
@@ -173,9 +173,12 @@ def _of_function(
     return partial(explore, caller, then=then, stand_ins=given_answers(answers), **options)
 
 
-class _Nowhere(io.TextIOBase):
-    def write(self, text: str, /) -> int:
-        return len(text)
+class _Nowhere(io.BytesIO):
+    def write(self, data: Any, /) -> int:
+        return len(data)
+
+    def close(self) -> None:
+        """Stays open, since the code may have kept it."""
 
 
 def _chosen(found: Sequence[Case], names: Sequence[str]) -> list[Case]:

@@ -25,7 +25,7 @@ __all__ = ["PSYCOPG_OPTIONS", "opened_client", "places", "replace_connect", "wat
 
 PSYCOPG_OPTIONS = frozenset({"autocommit", "prepare_threshold", "context", "row_factory", "cursor_factory"})
 """The arguments of psycopg's ``connect`` that libpq does not get."""
-_SENDING = ("send", "sendall", "sendmsg")
+_SENDING = ("send", "sendall", "sendmsg", "sendfile")
 _RECORDED = "use ctx.connection or ctx.session; for another database put recorded(...) around a stand-in"
 _EMIT = "publish with ctx.emit(event), which is written in the handler's transaction, or use recorded(...) around a stand-in"
 
@@ -84,19 +84,22 @@ def _watch_sockets(guard: OutsideGuard, put: Put) -> None:
     import socket
 
     def sending(plain: Any) -> Any:
-        def send(connection: Any, *arguments: Any) -> Any:
-            if guard.is_handling() and connection.family in (socket.AF_INET, socket.AF_INET6):
+        def send(connection: Any, *arguments: Any, **options: Any) -> Any:
+            wakes_a_loop = sys._getframe(1).f_code.co_name == "_write_to_self"  # on Windows, asyncio does that by TCP
+            is_outward = connection.family in (socket.AF_INET, socket.AF_INET6) and not wakes_a_loop
+            if is_outward and (guard.is_handling() or guard.is_helping()):
                 here = connection.getsockname()[:2]
                 there = (arguments[3] if len(arguments) > 3 else connection.getpeername())[:2]  # sendmsg may have an address
                 if not guard.is_reachable(*here):  # else this is a server that answers
                     guard.call(*there)
-            return plain(connection, *arguments)
+            return plain(connection, *arguments, **options)
 
         return send
 
     for kind in (socket.socket, ssl.SSLSocket):
         for name in _SENDING:
             put(kind, name, sending(getattr(kind, name)))
+    put(ssl.SSLSocket, "write", sending(ssl.SSLSocket.write))
 
 
 # PostgreSQL

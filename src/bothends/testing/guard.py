@@ -161,6 +161,7 @@ class OutsideGuard:
         """Notes what the kernel's guard has refused since the last time."""
         self._threads: WeakSet[threading.Thread] = WeakSet()
         """The threads that run the handlers, and all that these have started."""
+        self._first_thread = threading.current_thread()
         self._temporary: set[str] = set()
         self._system_folder = os.path.realpath(tempfile.gettempdir()) if strict else None
         self._joined: set[threading.Thread] = set()
@@ -186,6 +187,11 @@ class OutsideGuard:
     def is_handling(self) -> bool:
         """Returns whether a handler runs in this thread."""
         return self.is_up() and any(thread == threading.get_ident() for thread, _ in self._running)
+
+    def is_helping(self) -> bool:
+        """Returns whether this is a further thread with work of the explorer's handlers, as for a plain route of FastAPI."""
+        is_further = threading.current_thread() is not self._first_thread
+        return self.strict and self.is_up() and is_further and self.works_for_handlers()
 
     def _innermost(self) -> int:
         """Returns the index of this thread's handler, or else of the last one. Two handlers may take turns."""
@@ -422,6 +428,12 @@ def _run(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
     guard.refuse(Action.WRITE, f"another process ({program})", _RECORDED)
 
 
+def _signal(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+    process, number = arguments
+    if guard.strict and number and process != os.getpid():  # signal 0 only asks whether the process is there
+        guard.refuse(Action.WRITE, "a signal to another process", _RECORDED)
+
+
 def _change(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
     if not _is_relative(arguments):
         guard.write(arguments[0])
@@ -456,6 +468,7 @@ _HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
     "tempfile.mkdtemp": lambda guard, arguments: guard.temporary(arguments[0]),
     **dict.fromkeys(("os.remove", "os.rename", "os.rmdir", "os.truncate", "os.link", "shutil.rmtree"), _change),
     "os.symlink": _link,
+    **dict.fromkeys(("os.kill", "os.killpg"), _signal),
     **dict.fromkeys(
         ("subprocess.Popen", "os.system", "os.posix_spawn", "os.spawn", "os.exec", "os.fork", "os.forkpty", "pty.spawn"), _run
     ),

@@ -94,7 +94,12 @@ class Caller(OwnCode):
 
     def send(self, sample: Any, acknowledge: Callable[[], None]) -> object:
         """Calls the code as its framework does. Returns a coroutine if ``is_async``."""
-        return self.function(*sample.positional, **sample.named)
+        try:
+            return self.function(*sample.positional, **sample.named)
+        except SystemExit as ending:
+            if ending.code:
+                raise
+            return None  # a script has succeeded
 
     def invoke(self, message: Any, acknowledge: Callable[[], None]) -> object:
         if self.is_async:

@@ -5,6 +5,7 @@ Users cannot put ``recorded`` around these without changing their code. A librar
 
 from __future__ import annotations
 
+import atexit
 import platform
 import sys
 from collections import OrderedDict
@@ -16,6 +17,7 @@ from weakref import WeakKeyDictionary
 from bothends.explorer.world.mail import answer_smtp, send_django_mail_by_smtp
 from bothends.explorer.world.queues import as_arguments, stand_in_for_queues
 from bothends.explorer.world.recorder import Recording
+from bothends.testing.guard import is_users
 from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
 
@@ -31,6 +33,7 @@ def ask_platform() -> None:
 def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
     with replacing() as put:
         answer_smtp(put)
+        _drop_exit_functions(put, recording)
         put(platform, "_syscmd_file", lambda target, default="": default)  # ``architecture`` does without the program ``file``
         stand_in_for_queues(put, recording)
         if "faststream" in sys.modules:
@@ -39,6 +42,17 @@ def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
             _django_cache(put, recording)
             send_django_mail_by_smtp(put)
         yield
+
+
+def _drop_exit_functions(put: Put, recording: Callable[[], Recording]) -> None:
+    """What the user's code leaves for the end of its process would run after the check, on the real files."""
+    plain = atexit.register
+
+    def register(function: Callable[..., object], /, *arguments: object, **options: object) -> object:
+        is_of_a_run = recording().running and is_users(sys._getframe(1).f_code.co_filename)
+        return function if is_of_a_run else plain(function, *arguments, **options)
+
+    put(atexit, "register", register)
 
 
 def _faststream(put: Put) -> None:
