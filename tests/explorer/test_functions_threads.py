@@ -246,7 +246,7 @@ def test_nothing_stays_simulated_after_an_exploration(lite):
             return [id(threading._time), *(id(value) for owner in owners for value in vars(owner).values() if callable(value))]
         before = functions()
         for _ in range(2):
-            assert not explore(service, [Paid("7")], budget=3).findings
+            assert explore(service, [Paid("7")], budget=3).ok
         import late
         print(functions() == before, threading.active_count(), time.time() <= late.time() <= time.time())
     """
