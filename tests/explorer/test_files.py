@@ -24,6 +24,7 @@ from bothends.explorer.findings.causes import Cause
 from bothends.explorer.world.recorder import Recording
 from bothends.testing.guard import OutsideGuard
 from tests.explorer.planted.events import ONE, Paid
+from tests.explorer.replaying import CRASH_AFTER_CALL, replay
 
 
 def prepare(folder):
@@ -439,3 +440,15 @@ def test_django_s_storage_saves_a_second_copy_unless_it_overwrites(lite):
     lite.write("pictures.py", code, {"allow_overwrite=False": "allow_overwrite=True"})
     assert lite.check("pictures:save") == []
     assert not (lite.path / "media").exists()
+
+
+def test_each_process_starts_in_the_same_working_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "exports").mkdir()
+
+    def export():
+        os.chdir("exports")
+        Path("orders.csv").write_text("7")
+
+    report = replay(CRASH_AFTER_CALL, export, [()])
+    assert (report.ok, Path.cwd()) == (True, tmp_path), str(report)

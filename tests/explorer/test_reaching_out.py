@@ -69,3 +69,16 @@ def test_a_script_may_print_bytes_and_exit_and_its_clean_up_spares_the_real_file
     )
     assert lite.check("script:main", "--budget", "5") == []
     assert (lite.path / "orders.csv").exists()
+
+
+def test_a_module_that_an_application_imports_at_its_start_has_its_later_programs_refused():
+    imported = {}
+
+    async def app(scope, receive, send):
+        if scope["type"] == "lifespan":
+            imported["run"] = subprocess.run
+        else:
+            imported["run"](["true"])
+            await send({"type": "http.response.start", "status": 200})
+
+    assert [reason.cause for reason in replay(NO_FAULT, app, ["POST /convert"]).unchecked] == [Cause.REAL_WRITE]

@@ -210,7 +210,7 @@ class Simulation:
     def end_users_process(self) -> None:
         """Clears the memory of the user's code, and ends its connections."""
         self.memory.forget()
-        self.files.release_locks()
+        self.files.end_process()
         self.database.drop_users()
         if self.framework is not None:
             self.framework.forget()

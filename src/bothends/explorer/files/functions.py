@@ -175,6 +175,8 @@ class Files:
         """Folders that are there when a run begins, since the code that made them will not do so again."""
         self._guard: OutsideGuard | None = None
         """Set once a run has changed files."""
+        self._home = ""
+        """The working directory with which the run has begun."""
 
     @contextmanager
     def installed(self, open_before: Sequence[str] = ()) -> Iterator[None]:
@@ -194,6 +196,7 @@ class Files:
         """Begins a run, with the user's files as they are."""
         self.stop()
         self._overlay.clear()
+        self._home = os.getcwd()
         guard.made.clear()
         for folder in self._folders:
             self._overlay.make_folder(folder)
@@ -201,14 +204,15 @@ class Files:
         _PRESENT.operations = Operations(self._overlay, changes, guard, self._folders)
         return changes
 
-    def release_locks(self) -> None:
+    def end_process(self) -> None:
         """Does what the operating system does when the user's process ends."""
         if _PRESENT.operations is not None:
             _PRESENT.operations.locks.release()
+            os.chdir(self._home)
 
     def stop(self) -> None:
         """Makes the functions use the real files again."""
-        self.release_locks()
+        self.end_process()
         operations, _PRESENT.operations = _PRESENT.operations, None
         if operations is not None and not self._overlay.is_empty:
             self._guard = operations.guard

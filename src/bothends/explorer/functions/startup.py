@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from bothends.testing.patches import replacing
@@ -34,6 +34,16 @@ def without_programs(notes: list[str]) -> Iterator[None]:
         return subprocess.CompletedProcess(args, call(args), output, output)
 
     with replacing() as put:
-        put(subprocess, "run", run)
-        put(subprocess, "call", call)
+        put(subprocess, "run", _while_in_place(run))
+        put(subprocess, "call", _while_in_place(call))
         yield
+
+
+def _while_in_place(stand_in: Callable[..., object]) -> Callable[..., object]:
+    """A module that is imported during the start keeps the result, which must later do what ``subprocess`` does."""
+
+    def choose(*arguments: object, **options: object) -> object:
+        present = getattr(subprocess, stand_in.__name__)
+        return (stand_in if present is choose else present)(*arguments, **options)
+
+    return choose

@@ -135,7 +135,8 @@ class Scratch:
                 raise
             raise ConfigError(
                 "the explorer copies a database of its own and ends its sessions, which fails behind a connection pooler; give "
-                "--database with the URL of a server itself, such as one for tests (database= in Python)"
+                "--database with the URL of a server itself, such as one for tests (database= in Python), or let a function "
+                "connect there"
             ) from error
 
     def settle(self) -> None:
