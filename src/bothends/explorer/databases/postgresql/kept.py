@@ -20,6 +20,7 @@ _BYTES_MAX = 65_536
 """Bytes by which a table may grow beyond ``_COPIES_MAX`` times its kept size, since the space of rows that earlier runs deleted
 slows down reading."""
 _COPIES_MAX = 8
+_PAGE_BYTES = 8_192
 _BUMP = 1_009
 _OURS = f"n.nspname in ('pg_catalog', 'information_schema', '{SCHEMA}', '{CLOCK}') or n.nspname like 'pg\\_%'"
 
@@ -91,20 +92,25 @@ def _digest(table: str) -> str:
     return f"select md5(string_agg(row(bothends_row.*)::text, '' order by bothends_row.ctid)) from only {table} bothends_row"
 
 
-def _put_back(table: _Table, copy: str) -> str:
-    name, columns, _, digest = table
+def _put_back(table: _Table, copy: str, afresh: str) -> str:
+    """Inserted rows fill the gaps of deleted ones, which may change the order in which a query without ORDER BY finds them.
+    ``afresh`` is called then, for a table of one page: only there is truncating sure to bring the order back."""
+    name, columns, size, digest = table
     if digest is None or not columns:
         return f"delete from only {name};"
+    differs = f"({_digest(name)}) is distinct from '{digest}'"
+    in_order = f"if not p_afresh and {differs} then return {afresh}; end if;" if size <= _PAGE_BYTES else ""
     return (
-        f"if ({_digest(name)}) is distinct from '{digest}' then delete from only {name}; "
-        f"insert into {name} ({columns}) overriding system value select {columns} from {copy}; end if;"
+        f"if {differs} then delete from only {name}; "
+        f"insert into {name} ({columns}) overriding system value select {columns} from {copy}; {in_order} end if;"
     )
 
 
 def _function(number: int, shape: str, tables: Sequence[_Table], counted: Sequence[tuple[str, int, bool, int]]) -> str:
     growths = ", ".join(f"pg_relation_size('{table.name}') - {table.bytes * _COPIES_MAX}" for table in tables)
     truncate = f"truncate {', '.join(table.name for table in tables)};" if tables else "null;"
-    back = [_put_back(table, f"{SCHEMA}.k{number}_{place}") for place, table in enumerate(tables)]
+    afresh = f"{SCHEMA}.restore_{number}(p_noise, true)"
+    back = [_put_back(table, f"{SCHEMA}.k{number}_{place}", afresh) for place, table in enumerate(tables)]
     plain = [f"perform setval('{name}', {last}, {str(called).lower()});" for name, last, called, _ in counted]
     noisy = [f"perform setval('{name}', {bumped}, true);" for name, _, _, bumped in counted] or ["null;"]
     return (
