@@ -271,8 +271,11 @@ class Search:
             return
         if (key := (*after.items(), after.other)) not in self._in_a_row:
             self._in_a_row[key] = self._run(after)
-        if self._judge_meeting(other := self._in_a_row[key], ending, masks).ok or other.recording.is_moot:
+        other = self._in_a_row[key]
+        if (reversed_ := self._judge_meeting(other, ending, masks)).ok or other.recording.is_moot:
             return
+        if set() < _tables(reversed_) < _tables(verdict):  # the rest only differs because the other one has come first
+            verdict = verdict.only(lambda difference: difference.table in _tables(reversed_))
         evidence = replace(self._evidence(meeting, reference, ending, verdict), masks=masks)
         ends_like_one = twice is not None and self._judge_meeting(base, ending, self.references.masks).ok
         follows = (
@@ -303,12 +306,13 @@ class Search:
                 continue
             if not reference.saved_state.rows.get(ERRORS):  # a task that fails anyway proves nothing
                 self.cleared.add(f"{meeting.other.consumer}.delay")
-            if (
-                not ending.recording.is_moot
-                and not (verdict := self._judge_meeting(reference, ending, self.references.masks)).ok
-            ):
+            if ending.recording.is_moot or self._judge_meeting(reference, ending, self.references.masks).ok:
+                continue
+            masks = self._masks_for(after, reference)  # the task may write times and random values of its own
+            if not (verdict := self._judge_meeting(reference, ending, masks)).ok:
+                evidence = replace(self._evidence(meeting, reference, ending, verdict), masks=masks)
                 harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
-                self.failed += self.ledger.note([Damage(self._evidence(meeting, reference, ending, verdict), {harm})])
+                self.failed += self.ledger.note([Damage(evidence, {harm})])
 
     # The findings
 
@@ -331,6 +335,10 @@ class Search:
         except RunRefused:
             return None
         return None if again.ok else found.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
+
+
+def _tables(verdict: Verdict) -> set[str]:
+    return {difference.table for difference in verdict.differences}
 
 
 def _steps(ending: Ending) -> list[tuple[Kind, str]]:

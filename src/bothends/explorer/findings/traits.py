@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from types import ModuleType
 
 from bothends.explorer.databases import is_postgresql
+from bothends.explorer.findings.attempts import subjects_of
+from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.causes import Evidence
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.simulations import Simulation
@@ -80,6 +82,10 @@ def traits_of_threads(recording: Recording) -> Trait:
 
 def traits_of_rows(evidence: Evidence) -> Trait:
     differences = evidence.verdict.differences
+    steps = evidence.undisturbed.recording.boundaries
+    read = subjects_of(b for b in steps if not is_effect(b))
+    if read & subjects_of(filter(is_effect, steps)) and not read & evidence.subjects:  # its mark is in another table
+        return Trait.ANY
     for difference in differences:
         if difference.table.startswith(("call ", "event ")) or difference.missing:
             return Trait.ANY

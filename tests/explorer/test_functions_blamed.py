@@ -1,0 +1,51 @@
+"""A finding blames a fault only for what that fault has done, and its remedy fits what the code does."""
+
+import pytest
+
+from tests.explorer.test_functions_compared import check
+
+
+def harms(folder):
+    return {harm for finding in folder.report["findings"] for harm in finding["harms"]}
+
+
+@pytest.mark.parametrize(("before", "causes"), [("True", []), ("False", ["before_commit"])])
+def test_the_time_that_a_queued_task_writes_is_no_sign_that_it_came_too_early(lite, before, causes):
+    code = f"""
+        @app.task
+        def stamp():
+            sql(f"update orders set cents = {{time.time_ns()}} where paid")
+        def f():
+            sql("update orders set paid = {before} where id = 7")
+            stamp.delay()
+            time.sleep(1)
+            sql("update orders set paid = true where id = 7")
+    """
+    assert check(lite, code) == causes, lite.report
+
+
+def test_a_call_that_overtakes_a_retry_is_not_blamed_for_coming_first(lite):
+    code = """
+        def f(order):
+            requests.post(PAY, json={"order": order}).raise_for_status()
+            sql(f"update orders set paid = true, cents = (select sum(paid) from orders) where id = {order} and not paid")
+    """
+    assert check(lite, code, "--call=7", "--call=8") == ["call_without_key"], lite.report
+    assert [harm for harm in harms(lite) if "orders" in harm] == []
+
+
+@pytest.mark.parametrize(
+    ("done", "remedy"), [("paid from orders where id = 7", "begin immediate"), ("count(*) from unsent", "UniqueConstraint")]
+)
+def test_a_unique_constraint_is_the_remedy_only_if_the_code_looks_for_that_row(lite, done, remedy):
+    with lite.connect() as db:
+        db.executescript("drop table unsent; create table unsent (id)")
+    code = f"""
+        def f():
+            if not sql("select {done}"):
+                with engine.begin() as db:
+                    db.exec_driver_sql("update orders set paid = true where id = 7")
+                    db.exec_driver_sql("insert into unsent values (7)")
+    """
+    assert check(lite, code) == ["race"], lite.report
+    assert remedy in lite.report["findings"][0]["remedy"]
