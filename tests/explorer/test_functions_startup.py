@@ -1,4 +1,4 @@
-"""The programs that an ASGI application runs when it starts are left out of the check."""
+"""What an application does when it starts does not stop the check."""
 
 APP = """
     import sqlite3
@@ -36,3 +36,9 @@ def test_a_program_that_the_route_runs_is_refused(lite):
     lite.write("main.py", APP, [("async def clear():", "async def clear():\n    migrate()")])
     assert lite.check("main:app", "--call", "POST /clear") == ["real_write"]
     assert not (lite.path / "migrated").exists()
+
+
+def test_an_engine_that_is_made_at_the_start_takes_all_its_options(lite):
+    engine = "import sqlalchemy; assert sqlalchemy.create_engine('sqlite://', echo=False, hide_parameters=True).hide_parameters"
+    lite.write("main.py", APP, {"migrate()\n": f"{engine}\n"})
+    assert lite.check("main:app", "--call", "POST /clear") == [], lite.report

@@ -163,14 +163,14 @@ class Holders:
                 put(one, "dialect", _original(one).dialect)
         stack.callback(self._scoped.clear)
         kind = sys.modules["sqlalchemy.engine"].Engine
-        plain = kind.__init__
 
-        def make(engine: Any, *given: Any, **options: Any) -> None:
+        def make(plain: Any, engine: Any, *given: Any, **options: Any) -> None:
             plain(engine, *given, **options)
             if engine.dialect.name != "sqlite" and engine.dialect.driver != "psycopg":
                 self._engine(engine, put)
 
-        put(kind, "__init__", make)
+        # ``create_engine`` learns its options from the parameters in this function's code, which ``decorator`` keeps.
+        put(kind, "__init__", sys.modules["sqlalchemy.util"].decorator(make)(kind.__init__))
 
     def _engine(self, engine: Any, put: Put) -> None:
         from sqlalchemy.pool import NullPool
