@@ -27,3 +27,13 @@ def test_a_few_reads_are_all_told():
 def test_a_read_with_a_fault_is_told():
     told = story([*LOGIN, "select * from hints", *LOGIN], {4: Fault.FAILS})
     assert told == [*LOGIN, "select * from hints", "this fails, and did not happen", *LOGIN]
+
+
+def test_attempts_that_fail_alike_are_told_once():
+    recording = Recording({})
+    recording.process, recording.consumer, recording.message = WORKER, "buy", "call #1"
+    for error in ["busy", *["gone"] * 5, "locked"]:
+        recording.arrive(Kind.RECEIVE, "call #1")
+        recording.note("raises", error)
+    told = [line.text for line in story_of(recording, {}) if line.text != "gets call #1"]
+    assert told == ["raises busy", "raises gone", "... 4 more attempts like this ...", "raises locked"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby, pairwise
 from pathlib import Path
 
 from bothends.explorer.databases.saved_states import MASKED, Difference, Row
@@ -91,9 +92,24 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
         last, lines[at:at] = (item, len(lines)), told
     while lines and lines[-1].actor == _CLOCK:
         lines.pop()
+    lines = _without_equal_attempts(lines)
     if len(lines) > LINES_MAX:
         lines[LINES_MAX // 2 : -(LINES_MAX // 2)] = [Line("", f"... {len(lines) - LINES_MAX} lines ...")]
     return lines
+
+
+def _without_equal_attempts(lines: list[Line]) -> list[Line]:
+    """Of three or more attempts in a row that read alike, keeps the first."""
+    ends = [n + 1 for n, line in enumerate(lines) if line.kind == "outcome"]
+    kept: list[Line] = []
+    for attempt, equal in groupby(lines[start:end] for start, end in pairwise([0, *ends, len(lines)])):
+        count = len(list(equal))
+        kept += (
+            attempt * count
+            if count < 3
+            else [*attempt, Line(attempt[-1].actor, f"... {count - 1} more attempts like this ...")]
+        )
+    return kept
 
 
 class _Attempts:
