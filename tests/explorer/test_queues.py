@@ -8,6 +8,8 @@ from huey import MemoryHuey
 
 from bothends.explorer import explore
 from bothends.explorer.findings.causes import Cause
+from bothends.explorer.functions.callers import caller_of
+from tests.explorer.replaying import NO_FAULT, replay
 
 huey = MemoryHuey()
 
@@ -50,3 +52,23 @@ def test_a_queue_that_is_imported_only_within_the_function_has_its_stand_in(lite
     )
     lite.check("shop:pay")
     assert "call thank.delay lost by a crash" in str(lite.report["findings"])
+
+
+class Actor:
+    def __init__(self, body):
+        self.body = body
+
+    def send(self): ...
+
+
+class Settle:
+    def __call__(self):
+        with closing(sqlite3.connect("shop.db")) as db, db:
+            db.execute("update orders set paid = true")
+
+
+def test_the_body_of_a_task_may_be_an_object(lite, monkeypatch):
+    monkeypatch.chdir(lite.path)
+    report = replay(NO_FAULT, caller_of(Actor(Settle()), []), [()])
+    assert report.ok, str(report)
+    assert "the task's body is checked" in str(report)

@@ -137,9 +137,9 @@ def is_task(code: object) -> bool:
     """Returns whether a library has made ``code`` a task that can be queued. Celery's tasks have a caller of their own."""
     if inspect.isfunction(code):
         return not vars(code).keys().isdisjoint(_QUEUEING)
-    if isinstance(code, type) or is_from(code, "celery.") or is_users_function(inspect.getattr_static(code, "__call__", None)):
+    if isinstance(code, type) or is_from(code, "celery.") or _is_users_object(code):
         return False
-    return any(hasattr(type(code), name) for name in _QUEUEING) and bool(functions_in(code))
+    return any(hasattr(type(code), name) for name in _QUEUEING) and bool(functions_in(code) or _objects_in(code))
 
 
 def body_of(task: Any) -> Any:
@@ -147,6 +147,8 @@ def body_of(task: Any) -> Any:
     if inspect.isfunction(task):
         return getattr(task, "call_local", task)
     held = functions_in(task)
+    if not held:
+        return _objects_in(task)[0]
     declared = [one for one in held if inspect.unwrap(one).__globals__.get(one.__name__) is task] or held
     if len({inspect.unwrap(one) for one in declared}) > 1:
         names = ", ".join(one.__name__ for one in declared)
@@ -154,6 +156,15 @@ def body_of(task: Any) -> Any:
     written = inspect.unwrap(declared[0])
     needs_a_worker = inspect.iscoroutinefunction(written) and not inspect.iscoroutinefunction(declared[0])
     return written if needs_a_worker else declared[0]
+
+
+def _is_users_object(value: object) -> bool:
+    return not isinstance(value, type) and is_users_function(inspect.getattr_static(value, "__call__", None))
+
+
+def _objects_in(task: object) -> list[object]:
+    """Returns the user's callable objects among the attributes of a task."""
+    return [one for one in getattr(task, "__dict__", {}).values() if _is_users_object(one)]
 
 
 def functions_in(wrapper: object) -> list[FunctionType]:
