@@ -163,3 +163,26 @@ def test_what_an_orm_learns_about_its_models_survives_a_crash(lite):
             sql("insert into unsent values (7) on conflict do nothing")
     """
     assert causes_of(lite, code) == [], lite.report
+
+
+@pytest.mark.parametrize(
+    ("error", "causes"),
+    [("HTTPException(404)", []), ("NotFound()", []), ("HTTPException(503)", ["fails_again"]), ("KeyError", ["fails_again"])],
+)
+def test_a_repeat_that_misses_the_deleted_row_is_refused_or_fails_again(lite, error, causes):
+    lite.write("invoice.txt", "7")
+    code = program(
+        f'if not sql("select 1 from orders"): raise {error}',
+        'Path("invoice.txt").unlink(missing_ok=True)',
+        'sql("delete from orders")',
+    )
+    imports = (
+        "from pathlib import Path\nfrom starlette.exceptions import HTTPException\nfrom werkzeug.exceptions import NotFound\n"
+    )
+    assert causes_of(lite, imports + code) == causes, lite.report
+
+
+def test_a_retry_that_misses_the_deleted_file_is_blamed_on_the_early_delete(lite):
+    lite.write("invoice.txt", "7")
+    code = program("import os", 'if sql("select 1 from orders"): os.remove("invoice.txt"); sql("delete from orders")')
+    assert causes_of(lite, code) == ["before_commit"], lite.report

@@ -17,6 +17,7 @@ from bothends.explorer.findings.verdict import Verdict, processed
 from bothends.explorer.simulations import Ending
 from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
 from bothends.explorer.world.meetings import Meeting
+from bothends.explorer.world.recorder import Recording
 from bothends.service import Consumer
 from bothends.testing.stand_ins import Role
 
@@ -353,7 +354,18 @@ def of_attempts(evidence: Evidence) -> Cause | None:
     if not (is_dead or has_expired or (evidence.verdict.runaway and errors)):
         return None
     deletes = any(b.call is not None and b.call.role is Role.DELETION for b in usual[:-1])
-    return Cause.BEFORE_COMMIT if deletes else Cause.FAILS_AGAIN
+    return Cause.BEFORE_COMMIT if deletes and not _is_completed(evidence, struck.message) else Cause.FAILS_AGAIN
+
+
+def _is_completed(evidence: Evidence, message: str) -> bool:
+    """Returns whether an attempt has made the commit with which the message ends in the undisturbed run."""
+
+    def commits(recording: Recording) -> list[frozenset[str]]:
+        steps = (b for b in recording.boundaries if b.message == message)
+        return [one.subjects for one in commits_in(steps, recording.plan)]
+
+    usual = commits(evidence.undisturbed.recording)
+    return bool(usual) and commits(evidence.ending.recording).count(usual[-1]) >= usual.count(usual[-1])
 
 
 _IF_NEW = re.compile(r"\b(conflict|ignore|replace|exists)\b", re.IGNORECASE)

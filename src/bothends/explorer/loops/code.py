@@ -29,6 +29,7 @@ __all__ = ["PRODUCED", "Calls", "Obstacle", "OwnCode", "OwnRun", "Rejected"]
 DELIVERIES_MAX = 15
 """Deliveries of one message after which the code counts as stuck."""
 PRODUCED = "event from a Producer"
+_STATUS_IN = {"starlette.exceptions.HTTPException": "status_code", "werkzeug.exceptions.HTTPException": "code"}
 
 
 class Rejected(Exception):
@@ -37,6 +38,16 @@ class Rejected(Exception):
     def __init__(self, status: int, text: str) -> None:
         super().__init__(f"status {status} {text}".strip())
         self.status = status
+
+
+def _status_of(error: BaseException) -> int:
+    """Returns the status with which a web framework answers an error, also one that a view's helper raises."""
+    if isinstance(error, Rejected):
+        return error.status
+    for kind in type(error).__mro__:
+        if attribute := _STATUS_IN.get(f"{kind.__module__}.{kind.__name__}"):
+            return getattr(error, attribute, None) or 500
+    return 500
 
 
 class Obstacle(NamedTuple):
@@ -261,7 +272,7 @@ class Calls(OwnRun):
         """Records an error, and returns whether the sender gives up. It tries once more after a rejection that a fault may
         have caused."""
         recording = self.recording
-        if isinstance(error, Rejected) and error.status < 500:
+        if _status_of(error) < 500:
             is_final, one.was_rejected = one.was_rejected or not recording.applied, True
             recording.note("outcome", f"refused: {error}")
             return is_final
