@@ -64,6 +64,8 @@ class Setting(Scene, Protocol):
 
     def with_another_loop(self) -> AbstractContextManager[None]: ...
 
+    def cancel_the_other_loop(self) -> None: ...
+
 
 class Moot(BaseException):
     """The run has been given up."""
@@ -383,6 +385,7 @@ class Run:
 
     def close(self) -> None:
         if self.recording.beside is not None:
+            self._simulation.cancel_the_other_loop()
             self.recording.beside.end()
         for intake in self._intakes:
             intake.clean_up()

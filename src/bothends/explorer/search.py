@@ -28,7 +28,7 @@ from bothends.explorer.findings.undisturbed import failures, refused, wrong_call
 from bothends.explorer.findings.verdict import Verdict, judge, processed, wrongly_accepted
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, Ending, Simulation
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
-from bothends.explorer.world.meetings import GETS, Handling, InOrder, Meeting, early_tasks, meetings
+from bothends.explorer.world.meetings import COPY, GETS, Handling, InOrder, Meeting, early_tasks, meetings
 from bothends.service import Consumer
 
 __all__ = ["Search"]
@@ -269,9 +269,7 @@ class Search:
         reference, masks = (base, self.references.masks) if twice is None else (twice.ending, twice.masks)
         if (verdict := self._judge_meeting(reference, ending, masks)).ok:
             return
-        if (key := (*after.items(), after.other)) not in self._in_a_row:
-            self._in_a_row[key] = self._run(after)
-        other = self._in_a_row[key]
+        other = self._other_first(after)
         if (reversed_ := self._judge_meeting(other, ending, masks)).ok or other.recording.is_moot:
             return
         if set() < _tables(reversed_) < _tables(verdict):  # the rest only differs because the other one has come first
@@ -282,6 +280,17 @@ class Search:
             twice.harms if twice is not None and ends_like_one else frozenset()
         )  # wrong only if a repeat is meant to count
         self.failed += self.ledger.note(self.assessor.of_meeting(evidence, follows))
+
+    def _other_first(self, after: Meeting) -> Ending:
+        """Returns the run in which the other message comes first. That begins at this one's first step, and so waits if the
+        step is behind a lock of the process. A copy then comes second, which ends the same."""
+        if (key := (*after.items(), after.other)) not in self._in_a_row:
+            ending = self._run(after)
+            self.stalled |= ending.recording.has_stalled
+            if ending.recording.has_stalled and after.other.message.startswith(COPY):
+                ending = self._run(dict.fromkeys(after, Fault.DUPLICATE))
+            self._in_a_row[key] = ending
+        return self._in_a_row[key]
 
     def _judge_meeting(self, reference: Ending, ending: Ending, masks: Masks) -> Verdict:
         verdict = judge(reference, ending, masks)

@@ -10,7 +10,7 @@ import random
 import uuid
 import warnings
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from importlib.machinery import SourceFileLoader
 from os.path import dirname
@@ -350,6 +350,12 @@ class Simulation:
         finally:
             if (runner := self._runners.pop(True, None)) is not None:
                 runner.close()
+
+    def cancel_the_other_loop(self) -> None:
+        """Cancels the tasks of a second message that has stalled, as at an ``asyncio.Lock``, which wakes no other loop."""
+        if self.recording.has_stalled and (runner := self._runners.get(True)) is not None:
+            with suppress(RuntimeError):  # it has just ended by itself
+                runner.get_loop().call_soon_threadsafe(lambda: [task.cancel() for task in asyncio.all_tasks()])
 
     def run_async(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         beside = self.recording.beside

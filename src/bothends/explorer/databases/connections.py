@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
+from contextvars import ContextVar
 from typing import Any, Protocol
 
 from bothends.explorer.world.boundaries import Crash, Fault, Kind
@@ -18,7 +19,11 @@ from bothends.explorer.world.statements import kind_of, writes
 from bothends.stores.steps import Result, Sql
 from bothends.testing.guard import OutsideGuard
 
-__all__ = ["Explored", "ExploredAsyncConnection", "ExploredConnection", "Scene"]
+__all__ = ["SETTING_UP", "Explored", "ExploredAsyncConnection", "ExploredConnection", "Scene"]
+
+SETTING_UP = ContextVar("setting_up", default=False)
+"""Whether a pool sets up a new connection. Those statements are no boundaries: they change nothing, and the pool holds a lock
+during the first of them, at which a second call would wait."""
 
 
 class Scene(Protocol):

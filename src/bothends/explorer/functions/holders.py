@@ -20,6 +20,7 @@ from types import FunctionType
 from typing import Any, NoReturn
 from unittest import mock
 
+from bothends.explorer.databases.connections import SETTING_UP
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.drivers import with_psycopg
 from bothends.explorer.functions.moved import Moved
@@ -162,6 +163,8 @@ class Holders:
             if has_class(one, "sqlalchemy.engine.base", "OptionEngine"):  # it shares the pool, but not the attribute
                 put(one, "dialect", _original(one).dialect)
         stack.callback(self._scoped.clear)
+        record = sys.modules["sqlalchemy.pool.base"]._ConnectionRecord
+        put(record, "_ConnectionRecord__connect", _setting_up()(record._ConnectionRecord__connect))
         kind = sys.modules["sqlalchemy.engine"].Engine
 
         def make(plain: Any, engine: Any, *given: Any, **options: Any) -> None:
@@ -211,6 +214,15 @@ class Holders:
             stack.callback(connections.__setitem__, alias, wrapper)
             if wrapper.vendor == "sqlite" and wrapper.is_in_memory_db() and wrapper.connection is not None:
                 self._sources.open[str(wrapper.settings_dict["NAME"])] = wrapper.connection
+
+
+@contextmanager
+def _setting_up() -> Iterator[None]:
+    SETTING_UP.set(True)
+    try:
+        yield
+    finally:
+        SETTING_UP.set(False)
 
 
 def _original(engine: Any) -> Any:

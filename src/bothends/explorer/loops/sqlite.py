@@ -8,6 +8,7 @@ import sqlite3
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from contextvars import copy_context
 from typing import Any
 
 from bothends.config.resolving import resolve
@@ -60,6 +61,7 @@ class OwnSqlite:
                 import aiosqlite
 
                 put(aiosqlite, "connect", self._keeping(aiosqlite.connect))
+                put(aiosqlite.Connection, "_execute", _with_context(aiosqlite.Connection._execute))
             if "sqlalchemy" in sys.modules:
                 from sqlalchemy import event
                 from sqlalchemy.pool import Pool
@@ -97,3 +99,8 @@ def files_of(services: Iterable[Service]) -> list[str]:
 
 def _path(database: str) -> str:
     return os.path.realpath(sqlite_file(database))
+
+
+def _with_context(execute: Any) -> Any:
+    """Lets aiosqlite's thread see the caller's context variables, such as ``SETTING_UP``."""
+    return lambda connection, *given, **options: execute(connection, copy_context().run, *given, **options)

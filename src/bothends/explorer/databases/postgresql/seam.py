@@ -22,7 +22,7 @@ from psycopg._cursor_base import BaseCursor
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bothends.errors import ConfigError
-from bothends.explorer.databases.connections import Scene
+from bothends.explorer.databases.connections import SETTING_UP, Scene
 from bothends.explorer.databases.postgresql.server_clock import SET, lent
 from bothends.explorer.world.boundaries import Crash, Fault, Kind
 from bothends.explorer.world.statements import kind_of, may_write
@@ -244,7 +244,7 @@ class Seam:
     def _arrive(self, driver: Any, link: ConnectionState, text: str) -> Fault | None:
         self._tell_time()
         recording = self._scene.recording
-        if link.ours or not recording.running:
+        if link.ours or not recording.running or SETTING_UP.get():
             return None
         kind = kind_of(text)
         alone = driver.autocommit and driver.pgconn.transaction_status == _IDLE

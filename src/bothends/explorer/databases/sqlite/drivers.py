@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine
 from functools import cache, partial
 from typing import Any, TypeVar
 
-from bothends.explorer.databases.connections import Explored, ExploredAsyncConnection, ExploredConnection, Scene
+from bothends.explorer.databases.connections import SETTING_UP, Explored, ExploredAsyncConnection, ExploredConnection, Scene
 from bothends.explorer.world.boundaries import Kind
 from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.explorer.world.statements import is_formatting, kind_of, writes
@@ -94,7 +94,7 @@ def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = Fal
     scene: Scene | None = driver.scene
     if scene is None or driver.ours or not scene.recording.running:
         return do()
-    if is_formatting(text) and not (scene.recording.dead or scene.recording.over):
+    if (is_formatting(text) or SETTING_UP.get()) and not (scene.recording.dead or scene.recording.over):
         return do()
     kind = kind_of(text)
     durable = kind is Kind.COMMIT or (
