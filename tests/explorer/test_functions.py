@@ -118,7 +118,8 @@ VIEWS = """
         with transaction.atomic():
             order = Order.objects.select_for_update().get(id=order_id)
             if not order.paid:
-                requests.post("https://pay.example/charges", data={"card": request.POST["card"], "cents": order.cents})
+                answer = requests.post("https://pay.example/charges", data={"card": request.POST["card"], "cents": order.cents})
+                answer.raise_for_status()
                 order.paid = True
                 order.save()
                 transaction.on_commit(lambda: send_receipt.delay(order_id))
@@ -194,9 +195,12 @@ ROUTES = """
     URL = os.environ["DATABASE_URL"].replace("sqlite:", "sqlite+aiosqlite:").replace("postgresql:", "postgresql+asyncpg:")
     engine = create_async_engine(URL)
 
+    async def insist(response):
+        response.raise_for_status()
+
     @asynccontextmanager
     async def lifespan(app):
-        async with httpx.AsyncClient() as client:
+        async with httpx.AsyncClient(event_hooks={"response": [insist]}) as client:
             yield {"client": client}
 
     router = APIRouter()

@@ -194,7 +194,7 @@ CALLS = """
 
     def asks():
         if requests.get(URL).json().get("customer"):
-            requests.post(URL)
+            requests.post(URL).raise_for_status()
 
     def pages():
         while (page := requests.get(URL).json())["has_more"]: ...
@@ -243,7 +243,10 @@ def test_a_request_that_leads_to_another_view(project):  # noqa: F811
     ("last", "causes"),
     [
         ("request.session['paid'] = True; return JsonResponse({})", []),
-        ("return StreamingHttpResponse(requests.post('https://pay.example/tips').text for _ in 'x')", ["call_without_key"]),
+        (
+            "return StreamingHttpResponse(requests.post('https://pay.example/tips').json()['id'] for _ in 'x')",
+            ["call_without_key"],
+        ),
     ],
     ids=["session", "stream"],
 )

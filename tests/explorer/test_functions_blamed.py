@@ -49,3 +49,19 @@ def test_a_unique_constraint_is_the_remedy_only_if_the_code_looks_for_that_row(l
     """
     assert check(lite, code) == ["race"], lite.report
     assert remedy in lite.report["findings"][0]["remedy"]
+
+
+@pytest.mark.parametrize(
+    ("test", "caught", "remedy"), [("", "()", "raise_for_status"), (".raise_for_status()", "requests.Timeout", "except clause")]
+)
+def test_a_request_is_lost_if_the_code_overlooks_its_status_or_its_timeout(lite, test, caught, remedy):
+    code = f"""
+        def f():
+            try:
+                requests.post(PAY, headers=KEY){test}
+            except {caught}:
+                pass
+    """
+    assert check(lite, code) == ["swallowed"], lite.report
+    assert harms(lite) == {"call POST pay.example/charges lost by a swallowed error"}
+    assert remedy in lite.report["findings"][0]["remedy"]

@@ -57,7 +57,8 @@ def _faults(boundary: Boundary) -> Iterator[Fault]:
         yield Fault.CRASH_BEFORE
     if boundary.kind not in (Kind.DELIVER, Kind.DUE, Kind.PAUSE):
         yield Fault.CRASH_AFTER
-    if boundary.call is not None and boundary.call.scope and boundary.durable:
+    is_request = boundary.call is not None and boundary.call.scope and boundary.durable
+    if is_request:
         yield Fault.STATUS_504
     if boundary.call is not None and boundary.call.effect is Effect.FILE:  # no answer gets lost, and a full disk can delete
         yield from () if boundary.call.name == "file.delete" else (Fault.FAILS,)
@@ -65,6 +66,8 @@ def _faults(boundary: Boundary) -> Iterator[Fault]:
     for fault in FAULTS[boundary.kind]:
         if boundary.kind is not Kind.SQL or boundary.users:
             yield fault
+    if is_request:  # HTTP clients report these otherwise than a lost connection, so code can overlook them alone
+        yield from (Fault.TIMES_OUT, Fault.STATUS_503)
 
 
 def _rank(boundary: Boundary) -> int:

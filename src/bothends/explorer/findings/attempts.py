@@ -50,7 +50,8 @@ def subjects_of(steps: Iterable[Boundary]) -> frozenset[str]:
 def commits_in(steps: Iterable[Boundary], plan: Plan) -> Iterator[Commit]:
     pending: dict[int, list[Boundary]] = {}
     for b in steps:
-        has_happened = plan.get(b.number) not in (Fault.FAILS, Fault.CRASH_BEFORE)
+        fault = plan.get(b.number)
+        has_happened = fault is None or not (fault.is_failure or fault is Fault.CRASH_BEFORE)
         if b.kind in (Kind.COMMIT, Kind.ROLLBACK):
             if (written := pending.pop(b.connection, None)) and has_happened and b.kind is Kind.COMMIT:
                 yield Commit(b, subjects_of(written))

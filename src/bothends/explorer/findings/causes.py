@@ -343,7 +343,8 @@ def of_attempts(evidence: Evidence) -> Cause | None:
     if struck is None:
         return None
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
-    if struck.kind is Kind.CALL and evidence.plan[struck.number] in (Fault.HAPPENED, Fault.STATUS_504, Fault.FAILS):
+    fault = evidence.plan[struck.number]
+    if struck.kind is Kind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
         ends = (one.after for one in recording.occurrences if one.after > struck.number and one.kind in _ENDS_AN_ATTEMPT)
         rest = recording.boundaries[struck.number + 1 : next(ends, None)]
         if {effect_of(b) for b in rest if is_effect(b) and b.message == struck.message} - set(map(effect_of, usual)):
@@ -398,7 +399,7 @@ def _is_after_commit(evidence: Evidence) -> bool:
 def _swallowed(evidence: Evidence) -> Cause | None:
     """Returns whether a call or statement of the user's code failed, and the same run still finished the message."""
     struck = evidence.struck
-    if struck is None or evidence.plan.get(struck.number) is not Fault.FAILS or not struck.users:
+    if struck is None or not evidence.plan[struck.number].is_failure or not struck.users:
         return None
     for one in evidence.ending.recording.occurrences:
         if one.after <= struck.number or one.consumer != struck.consumer:

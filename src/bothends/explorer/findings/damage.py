@@ -32,6 +32,8 @@ _BY_FAULT = {
     Fault.TIMER: By.CRASH,
     Fault.FAILS: By.ERROR,
     Fault.HAPPENED: By.ERROR,
+    Fault.TIMES_OUT: By.ERROR,
+    Fault.STATUS_503: By.ERROR,
     Fault.STATUS_504: By.ERROR,
     Fault.UNREADABLE: By.ERROR,
     Fault.LOST_ACK: By.REPEAT,

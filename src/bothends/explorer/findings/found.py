@@ -51,15 +51,19 @@ class Found:
         return len(faults), not any(f.is_crash for f in faults), len(self.evidence.ending.recording.boundaries)
 
     @property
+    def _has_failure(self) -> bool:
+        return any(fault.is_failure for fault in self.evidence.plan.values())
+
+    @property
     def is_misleading(self) -> bool:
         """Only a call that has happened shows what is wrong with taking a timeout for a failure."""
-        return self.cause is Cause.TIMEOUT_AS_FAILURE and Fault.FAILS in self.evidence.plan.values()
+        return self.cause is Cause.TIMEOUT_AS_FAILURE and self._has_failure
 
     def is_same_mistake(self, other: Found) -> bool:
         """Returns whether both runs show what the code does after an error of one call, and the other one after a timeout."""
         ours = self.evidence.struck
         theirs = other.evidence.struck
-        if other.cause is not Cause.TIMEOUT_AS_FAILURE or Fault.FAILS not in self.evidence.plan.values():
+        if other.cause is not Cause.TIMEOUT_AS_FAILURE or not self._has_failure:
             return False
         return ours is not None and theirs is not None and effect_of(ours) == effect_of(theirs)
 
@@ -91,6 +95,7 @@ class Found:
             for b in undisturbed.boundaries
         )
         traits |= traits_of_rows(evidence) | traits_of_threads(recording) | (Trait.ONCE if once else Trait.ANY)
+        traits |= Trait.STATUS if Fault.STATUS_503 in plan.values() else Trait.ANY
         is_declared = self.cause is Cause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first  # by its decorator
         where = None if is_declared else self._guilty_line(recording, undisturbed)
         return Finding(

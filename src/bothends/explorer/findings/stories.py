@@ -43,6 +43,8 @@ _STRIKES = {
     Fault.CRASH_AFTER: "the process dies here, after this is done",
     Fault.FAILS: "this fails, and did not happen",
     Fault.HAPPENED: "this happens, but its answer is lost: an error is raised",
+    Fault.TIMES_OUT: "this times out, and did not happen",
+    Fault.STATUS_503: "this is answered with status 503, and did not happen",
     Fault.STATUS_504: "this happens, but a proxy answers with status 504",
     Fault.LOST_ACK: "the acknowledgement is lost: the broker delivers again",
     Fault.DUPLICATE: "a second copy of it comes",

@@ -38,6 +38,8 @@ class Trait(enum.Flag):
     QUEUE = enum.auto()
     DOUBLED_ROW = enum.auto()
     """All that is wrong is a row which is there twice."""
+    STATUS = enum.auto()
+    """The error was the status of an answer, for which most clients raise nothing."""
     THREAD = enum.auto()
     """An error has ended a thread or a job of a pool."""
 

@@ -45,6 +45,8 @@ class Fault(enum.Enum):
     """The action raises an error and has no effect."""
     HAPPENED = "fails although it happened"
     STATUS_504 = "answers 504 although it happened"
+    STATUS_503 = "answers 503"
+    TIMES_OUT = "times out"
     LOST_ACK = "lost acknowledgement"
     DUPLICATE = "duplicate"
     DELAYED_COPY = "delayed copy"
@@ -60,6 +62,11 @@ class Fault(enum.Enum):
     MISSED = "missed run"
     FIRES_FIRST = "late, so that timers fire first"
     """The message comes just after the timers have fired that its handler cancels or sets."""
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether the action has no effect, and ends with an error."""
+        return self in (Fault.FAILS, Fault.STATUS_503, Fault.TIMES_OUT)
 
     @property
     def is_crash(self) -> bool:

@@ -13,6 +13,8 @@ from bothends.testing.stand_ins import CallFailed, CallTimedOut, Effect, Outside
 
 __all__ = ["OutsideWorld"]
 
+_TOO_LATE = "the answer did not come in time (made by the crash explorer)"
+
 
 class OutsideWorld:
     """The calls of one run, in order."""
@@ -46,6 +48,8 @@ class OutsideWorld:
     def call(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None] = lambda: None) -> Any:
         """Makes the call as the plan says. ``held`` returns the data of the port."""
         fault = self._arrive(call)
+        if fault is Fault.STATUS_503:
+            return 503, b"Service Unavailable"
         before = held()
         result = do()
         return self._leave(call, fault, before, held(), result)
@@ -61,6 +65,8 @@ class OutsideWorld:
         fault = self.recording.arrive(Kind.CALL, f"{call.name}({given})", users=True, durable=not call.reads, call=call)
         if fault is Fault.FAILS:
             raise CallFailed("the connection was reset (made by the crash explorer)")
+        if fault is Fault.TIMES_OUT:
+            raise CallTimedOut(_TOO_LATE)
         return fault
 
     def _leave(self, call: OutsideCall, fault: Fault | None, before: bytes | None, after: bytes | None, result: Any) -> Any:
@@ -69,6 +75,6 @@ class OutsideWorld:
         if fault is Fault.CRASH_AFTER:
             self.recording.die()
         if fault is Fault.HAPPENED:
-            raise CallTimedOut("the answer did not come in time (made by the crash explorer)")
+            raise CallTimedOut(_TOO_LATE)
         self.recording.take_turns()
         return (504, b"Gateway Timeout") if fault is Fault.STATUS_504 else result
