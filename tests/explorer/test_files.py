@@ -1,6 +1,7 @@
 """A check changes no file or folder of the user's, in any of the ways that Python has for it, and still gives a verdict."""
 
 import fcntl
+import gc
 import glob
 import io
 import logging
@@ -362,6 +363,28 @@ class Saving:
 def test_what_an_object_writes_as_it_is_collected_changes_no_file(home):
     report = handled(lambda: (Saving(), Path("invoice").write_text("2.50")), budget=3, ignore=["uploads"])
     assert report.ok, str(report)
+
+
+class Littering:
+    """A path that leaves garbage, and then allocates enough for the collector to start."""
+
+    def __fspath__(self):
+        Saving()
+        self.lists = [[] for _ in range(3 * gc.get_threshold()[0])]
+        return "uploads/old/b"
+
+
+@pytest.mark.parametrize("moment", ["within an operation", "between two runs"])
+def test_no_object_is_collected_while_files_have_no_stand_in(moment, home):
+    before, stand_in = files(), Files()
+    with stand_in.installed():
+        stand_in.start(Recording({}), OutsideGuard([]), (), set())
+        Path("invoice").write_text("2.50")
+        if moment == "between two runs":
+            stand_in.stop()
+        os.stat(Littering())
+    assert files() == before
+    assert gc.isenabled()
 
 
 def test_a_log_is_really_written(home, tmp_path):

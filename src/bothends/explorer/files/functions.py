@@ -74,6 +74,18 @@ def _operations(*, reads: bool) -> Operations | None:
     return operations if operations.guard.works_for_handlers() else None
 
 
+@contextmanager
+def _pausing_collector() -> Iterator[None]:
+    """Is for the times when files have no stand-in. The collector may start at any allocation, and a finalizer may write."""
+    if was_enabled := gc.isenabled():
+        gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
 class _Replacement:
     """Like a built-in function it is not bound as a method, and is found in sets such as ``os.supports_dir_fd``."""
 
@@ -92,11 +104,12 @@ class _Replacement:
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         if (operations := _operations(reads=self._reads)) is None:
             return self.plain(*arguments, **options)
-        _THREAD.is_operating = True
-        try:
-            return self._operation(operations, self.plain, *arguments, **options)
-        finally:
-            _THREAD.is_operating = False
+        with _pausing_collector():
+            _THREAD.is_operating = True
+            try:
+                return self._operation(operations, self.plain, *arguments, **options)
+            finally:
+                _THREAD.is_operating = False
 
 
 def _open_file(
@@ -177,11 +190,12 @@ class Files:
         """Set once a run has changed files."""
         self._home = ""
         """The working directory with which the run has begun."""
+        self._between_runs = ExitStack()
 
     @contextmanager
     def installed(self, open_before: Sequence[str] = ()) -> Iterator[None]:
         """Replaces the functions within the block. On Windows it does nothing, and the guard refuses changes."""
-        with diverted(open_before), replacing() as put, ExitStack() as undo:
+        with diverted(open_before), replacing() as put, ExitStack() as undo, self._between_runs:
             if os.name == "posix":
                 _replace_in_modules(put)
                 _replace_in_classes(put, undo)
@@ -202,6 +216,7 @@ class Files:
             self._overlay.make_folder(folder)
         changes = Changes(self._overlay, recording, guard, ignore, ignored)
         _PRESENT.operations = Operations(self._overlay, changes, guard, self._folders)
+        self._between_runs.close()
         return changes
 
     def end_process(self) -> None:
@@ -213,6 +228,7 @@ class Files:
     def stop(self) -> None:
         """Makes the functions use the real files again."""
         self.end_process()
+        self._between_runs.enter_context(_pausing_collector())
         operations, _PRESENT.operations = _PRESENT.operations, None
         if operations is not None and not self._overlay.is_empty:
             self._guard = operations.guard
