@@ -65,3 +65,15 @@ def test_a_request_is_lost_if_the_code_overlooks_its_status_or_its_timeout(lite,
     assert check(lite, code) == ["swallowed"], lite.report
     assert harms(lite) == {"call POST pay.example/charges lost by a swallowed error"}
     assert remedy in lite.report["findings"][0]["remedy"]
+
+
+@pytest.mark.parametrize("kind", ["def", "async def"])
+def test_a_generator_that_the_function_returns_is_read(lite, kind):
+    code = f"""
+        {kind} charges():
+            yield requests.post(PAY).raise_for_status()
+        {kind} f():
+            requests.put(PAY).raise_for_status()
+            return charges()
+    """
+    assert check(lite, code) == ["call_without_key"], lite.report

@@ -5,8 +5,17 @@ from __future__ import annotations
 import copy
 import inspect
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, ExitStack, nullcontext
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncExitStack,
+    ExitStack,
+    aclosing,
+    closing,
+    nullcontext,
+)
 from functools import cached_property
+from itertools import islice
 from typing import Any
 
 from bothends.explorer.functions.callables import is_users_function
@@ -19,6 +28,8 @@ from bothends.explorer.loops.code import Obstacle, OwnCode, Rejected
 __all__ = ["Caller"]
 
 _DRIVERS = ("sqlalchemy.", "sqlite3", "psycopg", "aiosqlite")
+_ITEMS_MAX = 10_000
+"""Items that are read of a returned generator, which may have no end."""
 
 
 class Caller(OwnCode):
@@ -60,7 +71,7 @@ class Caller(OwnCode):
     @property
     def is_async(self) -> bool:
         awaits = any(isinstance(one, Expression) and one.awaits for one in self.messages)
-        return awaits or inspect.iscoroutinefunction(self.written)
+        return awaits or inspect.iscoroutinefunction(self.written) or inspect.isasyncgenfunction(self.written)
 
     def __call__(self) -> Any:
         """Makes the first call, outside of any delivery."""
@@ -95,7 +106,7 @@ class Caller(OwnCode):
     def send(self, sample: Any, acknowledge: Callable[[], None]) -> object:
         """Calls the code as its framework does. Returns a coroutine if ``is_async``."""
         try:
-            return self.function(*sample.positional, **sample.named)
+            return _read_out(self.function(*sample.positional, **sample.named))
         except SystemExit as ending:
             if ending.code:
                 raise
@@ -146,7 +157,7 @@ class Caller(OwnCode):
             owned = _transactions(sample, made)
             try:
                 with self.entry.watched():
-                    _accepted(await _awaited(self.send(sample, acknowledge)))
+                    _accepted(await _read_out_async(await _awaited(self.send(sample, acknowledge))))
                 for one in owned:
                     await _awaited(one.commit())
             except Exception:
@@ -189,6 +200,26 @@ def _transactions(sample: object, made: list[Any]) -> list[Any]:
 
 async def _awaited(result: Any) -> Any:
     return await result if inspect.isawaitable(result) else result
+
+
+def _read_out(result: Any) -> Any:
+    """Returns the items of a generator, whose code runs only as it is read, and any other result as it is."""
+    if not inspect.isgenerator(result):
+        return result
+    with closing(result):
+        return list(islice(result, _ITEMS_MAX))
+
+
+async def _read_out_async(result: Any) -> Any:
+    if not inspect.isasyncgen(result):
+        return _read_out(result)
+    items = []
+    async with aclosing(result):
+        async for item in result:
+            items.append(item)
+            if len(items) == _ITEMS_MAX:
+                break
+    return items
 
 
 def _accepted(result: Any) -> Any:
