@@ -30,6 +30,13 @@ def test_the_naive_shop_withdraws_twice(capsys: pytest.CaptureFixture[str]) -> N
     assert "keep the inbox (inbox=True, the default)" in told
 
 
+@pytest.mark.parametrize(("options", "is_shown"), [([], True), (["--json"], False)], ids=["text", "json"])
+def test_a_script_that_reads_json_gets_no_progress(options, is_shown, capsys, monkeypatch):
+    monkeypatch.setattr("bothends.explorer.progress._follow", lambda progress, *_: progress.show(60))
+    run(["check", "examples.lessons.naive_shop", "--budget", "3", *options])
+    assert ("checking" in capsys.readouterr().err) == is_shown
+
+
 def test_the_demo_has_no_finding() -> None:
     """In a process of its own: a report has a note for each connection that earlier tests have left open in this one."""
     done = subprocess.run([sys.executable, "-m", "bothends", "check", "bothends.demo", "--json"], capture_output=True)

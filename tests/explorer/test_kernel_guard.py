@@ -419,7 +419,7 @@ def test_no_process_outlives_a_killed_check(tmp_path):
 def test_a_check_whose_supervisor_is_killed_sends_nothing_and_fails(lite, tcp):
     wait = "import sys\nsend = f\ndef f():\n    print('waiting', file=sys.stderr, flush=True)\n    sys.stdin.read()\n    send()"
     lite.write("app.py", WEBHOOK + wait, {"PORT": str(tcp.port)})
-    command = [sys.executable, "-B", "-m", "bothends", "--debug", "check", "app:f"]
+    command = [sys.executable, "-B", "-m", "bothends", "--debug", "check", "app:f", "--json"]
     with subprocess.Popen(command, cwd=lite.path, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr.readline() == "waiting\n"
         (supervisor,) = psutil.Process(process.pid).children()

@@ -71,7 +71,7 @@ async def take(paid: Paid, ctx: Context) -> None:
 @contextmanager
 def waiting(folder: Path, handler: str, *options: str) -> Iterator[subprocess.Popen[str]]:
     (folder / "stuck.py").write_text(APP.format(handler=WAITS[handler]), "utf-8")
-    command = [sys.executable, "-m", "bothends", "check", "stuck", *options]
+    command = [sys.executable, "-m", "bothends", "check", "stuck", "--json", *options]
     with subprocess.Popen(command, cwd=folder, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert process.stderr is not None

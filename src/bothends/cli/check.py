@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, TextIO
 
 import typer
 
@@ -132,7 +132,7 @@ def check(
         KERNEL.start()
     with ending_at_once(abandon_scratch):
         for one in checks:
-            with contextlib.redirect_stdout(io.TextIOWrapper(_Nowhere(), "utf-8", "replace")), shown_on(sys.stderr, name):
+            with contextlib.redirect_stdout(io.TextIOWrapper(_Nowhere(), "utf-8", "replace")), shown_on(_progress_stream(json), name):
                 reports.append(one())
             if not json:
                 output.say(as_text(reports[-1]))
@@ -147,6 +147,11 @@ def _owns_process() -> bool:
     program = Path(getattr(sys.modules["__main__"], "__file__", None) or "")
     is_ours = program.name == "bothends" or program.parts[-2:] == ("bothends", "__main__.py")
     return is_ours or sys.argv[1:3] == ["bothends", "check"]  # manage.py
+
+
+def _progress_stream(json: bool) -> TextIO:
+    """A script that reads JSON may join both streams, or take anything on stderr for an error."""
+    return io.StringIO() if json and not sys.stderr.isatty() else sys.stderr
 
 
 def _exit_status(reports: Sequence[Report]) -> int:
