@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from bothends.explorer.findings.causes import Cause
+from bothends.testing.guard import OutsideGuard, OutsideRefused
 from tests.explorer.replaying import NO_FAULT, replay
 
 
@@ -69,6 +70,20 @@ def test_a_script_may_print_bytes_and_exit_and_its_clean_up_spares_the_real_file
     )
     assert lite.check("script:main", "--budget", "5") == []
     assert (lite.path / "orders.csv").exists()
+    assert "what the code gives to atexit.register does not run, and is not checked" in lite.report["notes"]
+
+
+def test_the_working_directory_that_a_late_import_sets_lasts_like_its_module(lite):
+    (lite.path / "data").mkdir()
+    lite.write("data/orders.csv", "7")
+    lite.write("late.py", "import os\nos.chdir('data')")
+    lite.write("script.py", "import shutil\ndef main():\n    import late\n    shutil.copy('orders.csv', 'booked.csv')")
+    assert lite.check("script:main", "--budget", "5") == []
+
+
+def test_the_group_that_the_check_leads_gets_no_signal():
+    with OutsideGuard(strict=True).up(), pytest.raises(OutsideRefused):
+        sys.audit("os.killpg", os.getpid(), 15)
 
 
 def test_a_module_that_an_application_imports_at_its_start_has_its_later_programs_refused():

@@ -132,7 +132,10 @@ def check(
         KERNEL.start()
     with ending_at_once(abandon_scratch):
         for one in checks:
-            with contextlib.redirect_stdout(io.TextIOWrapper(_Nowhere(), "utf-8", "replace")), shown_on(_progress_stream(json), name):
+            with (
+                contextlib.redirect_stdout(io.TextIOWrapper(_Nowhere(), "utf-8", "replace")),
+                shown_on(_progress_stream(json), name),
+            ):
                 reports.append(one())
             if not json:
                 output.say(as_text(reports[-1]))

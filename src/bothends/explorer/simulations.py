@@ -197,7 +197,7 @@ class Simulation:
         def exec_module(loader: SourceFileLoader, module: ModuleType) -> None:
             if not is_users(loader.path):
                 return plain(loader, module)
-            with self.memory.importing():
+            with self.memory.importing(), self.files.importing():
                 plain(loader, module)
             if self.project is not None or dirname(loader.path) in map(dirname, self._files):
                 self._files |= {loader.path}

@@ -429,8 +429,12 @@ def _run(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
 
 
 def _signal(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
-    process, number = arguments
-    if guard.strict and number and process != os.getpid():  # signal 0 only asks whether the process is there
+    if arguments[0] != os.getpid():
+        _signal_others(guard, arguments)
+
+
+def _signal_others(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+    if guard.strict and arguments[1]:  # signal 0 only asks whether the process is there
         guard.refuse(Action.WRITE, "a signal to another process", _RECORDED)
 
 
@@ -468,7 +472,8 @@ _HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
     "tempfile.mkdtemp": lambda guard, arguments: guard.temporary(arguments[0]),
     **dict.fromkeys(("os.remove", "os.rename", "os.rmdir", "os.truncate", "os.link", "shutil.rmtree"), _change),
     "os.symlink": _link,
-    **dict.fromkeys(("os.kill", "os.killpg"), _signal),
+    "os.kill": _signal,
+    "os.killpg": _signal_others,
     **dict.fromkeys(
         ("subprocess.Popen", "os.system", "os.posix_spawn", "os.spawn", "os.exec", "os.fork", "os.forkpty", "pty.spawn"), _run
     ),

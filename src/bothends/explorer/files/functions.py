@@ -219,6 +219,14 @@ class Files:
         self._between_runs.close()
         return changes
 
+    @contextmanager
+    def importing(self) -> Iterator[None]:
+        """Lets a change of the working directory within the block last, since no run imports that module again."""
+        before = os.getcwd()
+        yield
+        if os.getcwd() != before:
+            self._home = os.getcwd()
+
     def end_process(self) -> None:
         """Does what the operating system does when the user's process ends."""
         if _PRESENT.operations is not None:

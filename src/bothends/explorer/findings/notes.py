@@ -46,6 +46,8 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
         yield f"changes of files go to a scratch folder: {listed(paths)}"
     if folders := [one.text for one in undisturbed.recording.occurrences if one.kind == KEEPS]:
         yield f"taken for caches or a library's own files, and not compared: those in {listed(folders)}"
+    if any(one.kind == "atexit" for one in undisturbed.recording.occurrences):
+        yield "what the code gives to atexit.register does not run, and is not checked"
     keyed = [b for b in undisturbed.recording.boundaries if b.call is not None and b.call.key and not b.call.doubtful]
     messages: dict[object, set[str]] = {}
     for b in keyed:

@@ -142,7 +142,7 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
         Trait.THREAD: "pass the thread's error on, so that the work is tried again: submit the work to a ThreadPoolExecutor, "
         "and let `future.result()` raise",
         Trait.STATUS: "test the answer's status and let that error out, so that the work is tried again: "
-        "`response.raise_for_status()`",
+        "`response.raise_for_status()`, or `raise` where your client has raised it",
         Trait.OWN: "let the error out, so that the work is tried again: end the except clause with `raise`",
     },
     Cause.FAILS: {

@@ -49,8 +49,10 @@ def _drop_exit_functions(put: Put, recording: Callable[[], Recording]) -> None:
     plain = atexit.register
 
     def register(function: Callable[..., object], /, *arguments: object, **options: object) -> object:
-        is_of_a_run = recording().running and is_users(sys._getframe(1).f_code.co_filename)
-        return function if is_of_a_run else plain(function, *arguments, **options)
+        if not (recording().running and is_users(sys._getframe(1).f_code.co_filename)):
+            return plain(function, *arguments, **options)
+        recording().note("atexit", "leaves work for the end of the process")
+        return function
 
     put(atexit, "register", register)
 
