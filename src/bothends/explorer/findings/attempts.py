@@ -59,6 +59,8 @@ def commits_in(steps: Iterable[Boundary], plan: Plan) -> Iterator[Commit]:
             yield Commit(b, subjects_of([b]))
         elif has_happened and is_effect(b):
             pending.setdefault(b.connection, []).append(b)
+        if fault is not None and fault.is_crash:
+            pending.clear()  # the next process's connections have the same numbers
 
 
 @dataclass(frozen=True, slots=True)
