@@ -15,7 +15,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from types import FunctionType
 from typing import Any
 
@@ -146,7 +146,7 @@ def _open_file(
 def _replacements() -> Iterator[_Replacement]:
     yield _Replacement(builtins.open, _open_file)
     yield _Replacement(shutil.rmtree, Operations.rmtree)
-    if sys.platform != "win32":
+    with suppress(ImportError):  # Windows has none
         import fcntl
 
         yield _Replacement(fcntl.flock, Operations.flock)

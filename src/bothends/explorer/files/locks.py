@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import IO, Any
 
 from bothends.explorer.world.recorder import Recording
 
-if sys.platform != "win32":
+with suppress(ImportError):  # Windows has none
     import fcntl
 
 __all__ = ["Locks"]
