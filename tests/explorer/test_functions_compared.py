@@ -174,7 +174,7 @@ def test_what_may_differ_can_be_ignored(lite):
     """
     call = "--ignore=PATCH crm.example/orders/*"
     assert check(lite, code, call, "--ignore=orders.paid", "--ignore=orders.cnets") == ["no_mark"]
-    assert says(lite, "notes", "orders.cnets is ignored, but no table, column or call has that name")
+    assert says(lite, "notes", "orders.cnets is ignored, but no table, column, call or file has that name")
     assert check(lite, code, call, "--ignore=orders.cents") == []
     assert says(lite, "not_tried", "what is ignored (PATCH crm.example/orders/*, orders.cents)")
 
