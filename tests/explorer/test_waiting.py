@@ -59,6 +59,13 @@ def take(paid: Paid, ctx: Context) -> None:
         except BaseException:
             pass
 """,
+    "a lock, with a file": """
+def take(paid: Paid = None, ctx: Context = None) -> None:
+    open("receipt", "w").close()
+    (lock := threading.Lock()).acquire()
+    print("waiting", file=sys.stderr, flush=True)
+    lock.acquire()
+""",
     "a coroutine": """
 async def take(paid: Paid, ctx: Context) -> None:
     import asyncio
@@ -69,9 +76,9 @@ async def take(paid: Paid, ctx: Context) -> None:
 
 
 @contextmanager
-def waiting(folder: Path, handler: str, *options: str) -> Iterator[subprocess.Popen[str]]:
+def waiting(folder: Path, handler: str, *options: str, name: str = "stuck") -> Iterator[subprocess.Popen[str]]:
     (folder / "stuck.py").write_text(APP.format(handler=WAITS[handler]), "utf-8")
-    command = [sys.executable, "-m", "bothends", "check", "stuck", "--json", *options]
+    command = [sys.executable, "-m", "bothends", "check", name, "--json", *options]
     with subprocess.Popen(command, cwd=folder, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert process.stderr is not None
@@ -98,6 +105,16 @@ def test_a_check_that_a_signal_ends_drops_its_scratch_database(tmp_path: Path, p
             process.send_signal(signal.SIGINT)
             assert process.wait(HANG_S) == 130
         assert server.execute(asked, [owner]).fetchall() == []
+
+
+def test_a_check_that_a_signal_ends_removes_its_copies(tmp_path, monkeypatch):
+    (temporary := tmp_path / "temporary").mkdir()
+    monkeypatch.setenv("TMPDIR", str(temporary))
+    with waiting(tmp_path, "a lock, with a file", name="stuck:take") as process:
+        assert {one.name.split("-")[1] for one in temporary.iterdir()} == {"check", "files"}
+        process.terminate()
+        assert process.wait(HANG_S) == 143
+    assert list(temporary.iterdir()) == []
 
 
 def test_a_wait_for_a_lock_takes_no_time_of_yours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

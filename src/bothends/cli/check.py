@@ -103,6 +103,7 @@ def check(
     from bothends.config.resolving import app_name
     from bothends.explorer.check_targets import Names
     from bothends.explorer.databases import abandon_scratch
+    from bothends.explorer.files.scratch_folders import abandon_folders
     from bothends.explorer.findings.reports import as_text
     from bothends.explorer.progress import shown_on
     from bothends.explorer.world.interrupts import ending_at_once
@@ -130,7 +131,7 @@ def check(
     reports: list[Report] = []
     if not options["rehearse"]:
         KERNEL.start()
-    with ending_at_once(abandon_scratch):
+    with ending_at_once(abandon_scratch, abandon_folders):
         for one in checks:
             with (
                 contextlib.redirect_stdout(io.TextIOWrapper(_Nowhere(), "utf-8", "replace")),

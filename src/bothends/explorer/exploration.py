@@ -7,13 +7,13 @@ import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from tempfile import TemporaryDirectory
 from time import time
 from typing import Any, Literal, cast
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ExploredDatabase, own_url
 from bothends.explorer.databases.snapshots import TooManyRows
+from bothends.explorer.files.scratch_folders import scratch_folder
 from bothends.explorer.findings.baseline import BaselineOptions
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.reports import Finding, Report
@@ -115,7 +115,7 @@ def explore(
         with ExitStack() as stack:
 
             def scratch_file() -> str:  # in memory, a reader would wait for a writer, unlike in a file
-                return f"sqlite:///{stack.enter_context(TemporaryDirectory(prefix='bothends-check-'))}/scratch.db"
+                return f"sqlite:///{stack.enter_context(scratch_folder('check'))}/scratch.db"
 
             if isinstance(service, Service) or not is_code(service):
                 services = [service] if isinstance(service, Service) else list(cast("Sequence[Service]", service))

@@ -14,6 +14,8 @@ import stat
 import tempfile
 from collections.abc import Iterator
 
+from bothends.explorer.files.scratch_folders import scratch_folder
+
 __all__ = ["BYTES_MAX", "ENTRIES_MAX", "SPECIAL", "Overlay", "TooLarge"]
 
 BYTES_MAX = 200_000_000
@@ -53,7 +55,7 @@ class Overlay:
     def copy_of(self, path: str) -> str:
         """Returns where the copy of an absolute path is kept."""
         if self._scratch is None:
-            self._scratch = tempfile.TemporaryDirectory(prefix="bothends-files-", dir=self._parent)
+            self._scratch = scratch_folder("files", self._parent)
         return self._scratch.name + path
 
     def original_of(self, path: str) -> str:

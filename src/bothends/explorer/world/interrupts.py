@@ -15,8 +15,8 @@ _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 @contextmanager
-def ending_at_once(clean: Callable[[], None]) -> Iterator[None]:
-    """Makes Ctrl-C and SIGTERM end the process within the block, after a call of ``clean()``.
+def ending_at_once(*cleaners: Callable[[], None]) -> Iterator[None]:
+    """Makes Ctrl-C and SIGTERM end the process within the block, after a call of each of ``cleaners``.
 
     An exception would not be enough: a handler may wait in C code, catch the exception, or have threads that go on. So a
     separate thread waits for the signals, and all others block them.
@@ -27,7 +27,8 @@ def ending_at_once(clean: Callable[[], None]) -> Iterator[None]:
         came = signal.sigwait(_SIGNALS)
         if not over:
             try:
-                clean()
+                for clean in cleaners:
+                    clean()
             finally:
                 sys.stdout.flush()
                 os._exit(128 + came)
