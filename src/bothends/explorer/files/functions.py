@@ -62,6 +62,15 @@ class _Thread(threading.local):
     """Whether this thread is within an operation, which needs the original functions."""
 
 
+class _Pauses:
+    """Counts the pauses of the collector, which all threads share."""
+
+    lock = threading.RLock()
+    count = 0
+    was_enabled = False
+
+
+_PAUSES = _Pauses()
 _PRESENT = _Present()
 _THREAD = _Thread()
 
@@ -77,13 +86,18 @@ def _operations(*, reads: bool) -> Operations | None:
 @contextmanager
 def _pausing_collector() -> Iterator[None]:
     """Is for the times when files have no stand-in. The collector may start at any allocation, and a finalizer may write."""
-    if was_enabled := gc.isenabled():
+    with _PAUSES.lock:
+        was_enabled = gc.isenabled()
         gc.disable()
+        _PAUSES.was_enabled = was_enabled or (_PAUSES.count > 0 and _PAUSES.was_enabled)
+        _PAUSES.count += 1
     try:
         yield
     finally:
-        if was_enabled:
-            gc.enable()
+        with _PAUSES.lock:
+            _PAUSES.count -= 1
+            if _PAUSES.was_enabled and not _PAUSES.count:
+                gc.enable()
 
 
 class _Replacement:
