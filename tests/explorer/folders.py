@@ -17,7 +17,7 @@ create table stock (id integer primary key, units integer not null);
 insert into stock values (1, 1), (2, 5);
 create table unsent (id integer primary key);
 """
-UNCHECKED = {"fails", "nothing_ran", "no_end", "real_call", "real_write", "too_many_rows"}
+UNCHECKED = {"fails", "nothing_ran", "no_end", "real_call", "real_write", "too_many_rows", "lasting_thread"}
 
 
 class Folder:

@@ -167,7 +167,13 @@ def test_what_an_orm_learns_about_its_models_survives_a_crash(lite):
 
 @pytest.mark.parametrize(
     ("error", "causes"),
-    [("HTTPException(404)", []), ("NotFound()", []), ("HTTPException(503)", ["fails_again"]), ("KeyError", ["fails_again"])],
+    [
+        ("HTTPException(404)", []),
+        ("NotFound()", []),
+        ("Http404()", []),
+        ("HTTPException(503)", ["fails_again"]),
+        ("KeyError", ["fails_again"]),
+    ],
 )
 def test_a_repeat_that_misses_the_deleted_row_is_refused_or_fails_again(lite, error, causes):
     lite.write("invoice.txt", "7")
@@ -178,6 +184,7 @@ def test_a_repeat_that_misses_the_deleted_row_is_refused_or_fails_again(lite, er
     )
     imports = (
         "from pathlib import Path\nfrom starlette.exceptions import HTTPException\nfrom werkzeug.exceptions import NotFound\n"
+        "from django.http import Http404\n"
     )
     assert causes_of(lite, imports + code) == causes, lite.report
 

@@ -176,6 +176,33 @@ def test_coroutines_sleep_at_the_same_time(lite, name):
     assert causes_of(lite, f"{WORK}async def f():{COROUTINES[name]}") == [], lite.report
 
 
+IDLE = {
+    "a library's pool": """
+        from multiprocessing.pool import ThreadPool
+        with ThreadPool(1) as pool:
+            pool.map(work, [0])""",
+    "a pool whose thread a crash ends": """
+        from multiprocessing.pool import ThreadPool
+        pool = ThreadPool(1)
+        try:
+            pool.map(work, [0])
+        finally:
+            pool.close()
+            pool.join()""",
+    "a worker that stays": """
+        jobs = queue.Queue()
+        started(lambda: [(job(), jobs.task_done()) for job in iter(jobs.get, None)])
+        jobs.put(work)
+        jobs.join()""",
+}
+
+
+@pytest.mark.parametrize("name", IDLE)
+def test_a_thread_that_may_have_no_work_left_is_no_finding(lite, name):
+    assert causes_of(lite, f"{WORK}def f():{IDLE[name]}") == ["lasting_thread"], lite.report
+    assert lite.report["findings"] == []
+
+
 def test_a_thread_from_before_the_check_gets_time_to_answer(lite):
     code = """
         asked = queue.SimpleQueue()

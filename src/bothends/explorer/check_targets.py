@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import functools
 import importlib
 import importlib.util
 import inspect
@@ -78,9 +77,7 @@ class Names:
         """Returns the function of ``--then``, which runs in the context of the calls."""
         if (named := self.code(name)) is None:
             raise ConfigError(f"--then {name} is no function; write module:function")
-        other = Caller(plain_function(named.code), [Arguments()])
-        other.within = caller.within
-        return functools.update_wrapper(lambda: other(), other.function, updated=())
+        return caller.in_context(plain_function(named.code))
 
     def _context(self, name: str) -> tuple[Caller, ModuleType]:
         """The last call in the name is made anew for each attempt, and its arguments are like those of ``--call``."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from itertools import count
 from typing import Any, Protocol
 
@@ -19,8 +20,9 @@ from bothends.explorer.databases.saved_states import ERRORS, SavedState, texts
 from bothends.explorer.loops.code import Calls, OwnCode, OwnRun
 from bothends.explorer.loops.loop import Loop
 from bothends.explorer.timers import ExploredTimers
-from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Fault
+from bothends.explorer.world.boundaries import RELAY, WORKER, Boundary, Crash, Fault
 from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
+from bothends.explorer.world.follow_ups import FollowUps
 from bothends.explorer.world.jobs import Timetable
 from bothends.explorer.world.meetings import AFTERWARDS, Forgetting, Handling, InOrder, Meeting
 from bothends.explorer.world.memory import Memory
@@ -59,6 +61,8 @@ class Setting(Scene, Protocol):
     database: ExploredDatabase
     memory: Memory
     detailed: bool
+    usual: Sequence[Boundary] | None
+    ignore: Sequence[str]
 
     def end_users_process(self) -> None: ...
 
@@ -114,6 +118,8 @@ class Run:
         self._order = deque(plan.order if isinstance(plan, InOrder) else ())
         """Messages that are delivered ahead of their turn."""
         self._errors: list[tuple[str, str]] = []
+        usual = None if isinstance(plan, Meeting) and plan.task is not None else simulation.usual
+        self._follow_ups = None if usual is None else FollowUps(outside, usual, simulation.ignore)
         jobs = () if isinstance(plan, InOrder) and not plan.jobs else simulation.jobs
         self._timetable = Timetable(jobs, recording, self._clock, self._plan_job, late_s)
         self._timers = ExploredTimers(self._database, self._clock, recording)
@@ -160,7 +166,7 @@ class Run:
                 published(self)
             moved = self._living(WORKER, self._run_own) or moved
             moved = self._living(WORKER, self._work) or moved
-            if moved or self._wait():
+            if moved or self._follow_up() or self._wait():
                 continue
             if self._living(WORKER, self._release) or self._redrive() or self._timers.fire_next():
                 continue
@@ -230,6 +236,29 @@ class Run:
     def _run_task(self, plan: Meeting) -> bool:
         call = self.recording.boundaries[plan.task or 0].call
         return self._run_aside(plan.other, call.task) if call is not None and call.task is not None else False
+
+    def _follow_up(self) -> bool:
+        """Runs the tasks that only a disturbed run queues, and returns whether there were any."""
+        recording = self.recording
+        own = self._simulation.own
+        if self._follow_ups is None or not (queued := self._follow_ups.take()):
+            return False
+        recording.follow_ups_from = recording.follow_ups_from or len(recording.boundaries)
+        began_s = self._clock.passed_s
+        for delay_s, step in queued:
+            assert step.call is not None
+            assert step.call.task is not None
+            self._clock.forward(max(began_s + delay_s - self._clock.passed_s, 0.0))
+            recording.consumer, recording.message = name = Handling(step.consumer, step.message)
+            recording.note("retries", f"the queued task {step.call.name.removesuffix('.delay')} runs")
+            steps = len(recording.boundaries)
+            task = step.call.task if own is None else own.in_context(step.call.task)
+            self._living(WORKER, partial(self._run_aside, name, task))
+            if len(recording.boundaries) > steps:  # else its body may be in another service
+                self._follow_ups.drop_call(step)
+            if own is not None:
+                self._simulation.end_users_process()
+        return True
 
     def _run_aside(self, name: Handling, function: Callable[[], object]) -> bool:
         """Runs code of the user's that is not disturbed itself. Its error becomes part of the result."""

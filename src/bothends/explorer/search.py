@@ -18,7 +18,7 @@ from bothends.explorer.findings.harms import Harm, How
 from bothends.explorer.findings.ledger import FINDINGS_MAX, Ledger
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
 from bothends.explorer.findings.references import References
-from bothends.explorer.findings.refusals import Refusals, RunRefused
+from bothends.explorer.findings.refusals import Refusals, RunRefused, ThreadLasts
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
@@ -66,6 +66,13 @@ class Search:
     """Tasks that could be run right after they were queued."""
 
     def report(self, name: str) -> Report:
+        try:
+            return self._report(name)
+        except ThreadLasts:
+            reasons = [one for one in refused(self.refusals, self.simulation.own) if one.cause in UNCHECKED]
+            return Report(name, 0, self.runs, 0, (), self.depth, self.simulation.seed, True, unchecked=tuple(reasons))
+
+    def _report(self, name: str) -> Report:
         simulation = self.simulation
         self._begin()
         self.traits = traits_of_simulation(simulation)
@@ -121,6 +128,7 @@ class Search:
             noise_s = A_MOMENT_S
             noise, _ = self._watch({}, noise_s=noise_s)
             self.undisturbed, _ = self._watch({}, detailed=True)  # the one before may have had steps that come once per process
+        self.simulation.usual = self.undisturbed.recording.boundaries
         masks = self._make_masks(self.undisturbed, noise, noise_s)
         self.trials = Trials(self.undisturbed, masks, lambda plan: self._watch(plan)[0])
         self.references = References(
@@ -193,7 +201,8 @@ class Search:
             failed = self.failed
             if (ending := self._try({candidate.number: candidate.fault})) is not None:
                 until = min(ending.recording.last_runs.values(), default=None) if self.depth == 2 else 0
-                (sound if self.failed == failed else wrong).append((candidate, ending.recording.boundaries[:until]))
+                steps = ending.recording.boundaries[:until][: ending.recording.follow_ups_from]
+                (sound if self.failed == failed else wrong).append((candidate, steps))
         firsts = sound + wrong  # one harm must not hide what a further fault adds to it
         for (number, fault), _ in firsts if self.references.masks.varying else ():  # else nothing depends on the date
             b = recording.boundaries[number]

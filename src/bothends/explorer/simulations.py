@@ -25,7 +25,7 @@ from bothends.explorer.loops.code import OwnCode, OwnRun
 from bothends.explorer.loops.sqlite import OwnSqlite, files_of
 from bothends.explorer.runs import DAY_S, Moot, Published, Run
 from bothends.explorer.world import libraries
-from bothends.explorer.world.boundaries import Kind, Plan
+from bothends.explorer.world.boundaries import Boundary, Kind, Plan
 from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
 from bothends.explorer.world.clock import EPOCH_S, Clock, IdleSelector, installed
 from bothends.explorer.world.frameworks import Framework
@@ -105,6 +105,8 @@ class Simulation:
     """The names in ``ignore`` that some run has had."""
     littered: dict[str, None] = field(init=False, default_factory=dict)
     """Folders of the user's in which a run has left temporary files."""
+    usual: Sequence[Boundary] | None = field(init=False, default=None)
+    """The steps of the undisturbed run, once the search has them."""
     detailed: bool = field(init=False, default=False)
     own_run: OwnRun | None = field(init=False, default=None)
     _own_sqlite: OwnSqlite | None = field(init=False, default=None)

@@ -67,6 +67,8 @@ class Action(enum.Enum):
     """A change of a file or of another database, or the start of a process, which could change anything."""
     LEFT = "left"
     """A thread or task that still runs after its handler has returned."""
+    LASTS = "lasts"
+    """A thread that stays for later work, and that the explorer cannot start again."""
 
 
 _STAND_IN = (
@@ -164,6 +166,8 @@ class OutsideGuard:
         self._first_thread = threading.current_thread()
         self._temporary: set[str] = set()
         self._system_folder = os.path.realpath(tempfile.gettempdir()) if strict else None
+        self._indirect: WeakSet[threading.Thread] = WeakSet()
+        """Threads that the standard library has started for a handler. Whether they still have work is not known."""
         self._joined: set[threading.Thread] = set()
         self._running: list[tuple[int, list[tuple[threading.Thread | asyncio.Task[Any] | Job, Where]]]] = []
         """The thread of each running handler, and the threads and tasks that it has started. Handlers can be nested."""
@@ -305,7 +309,10 @@ class OutsideGuard:
         for one, where in started:
             if isinstance(one, threading.Thread):
                 if one not in self._joined:
-                    self.note_left(one, where)
+                    if one in self._indirect:
+                        self.note(Action.LASTS, "threads that Python starts for this line", "", where)
+                    else:
+                        self.note_left(one, where)
                     if self.strict and isinstance(one, threading.Timer):
                         one.cancel()
                     one.join(_JOIN_S)
@@ -334,6 +341,9 @@ class OutsideGuard:
             self._running[self._innermost()][1].append((one, where))
             if self.strict and isinstance(one, threading.Thread):
                 vars(one)["run"] = Job(one.run)
+                files = (frame.f_code.co_filename for frame in _frames())
+                if not is_users(next(file for file in files if is_users(file) or not file.startswith(_PACKAGE))):
+                    self._indirect.add(one)
 
     def joined(self, thread: threading.Thread) -> None:
         self._joined.add(thread)

@@ -94,6 +94,8 @@ class OutsideCall:
     """The HTTP server, on which ``key`` must be unique. Empty for a port, where each method has keys of its own."""
     task: Callable[[], object] | None = field(default=None, compare=False)
     """Runs the task that the call has queued."""
+    delay_s: float | None = field(default=None, compare=False)
+    """Seconds until that task is due. None if ``task`` is only the first of a chain."""
 
 
 class Watcher(Protocol):

@@ -207,6 +207,10 @@ class Cause(enum.Enum):
         "a table is too large for the check, which copies and compares whole tables",
         "give the code a database with a few sample rows",
     )
+    LASTING_THREAD = (
+        "the code hands work to a thread that the check cannot end and start again with the process",
+        "name the function that does that work, or submit it to a ThreadPoolExecutor",
+    )
     OTHER = (
         "the disturbed run ends otherwise than the undisturbed one",
         "compare the two endings; the story shows what was done twice or not at all",
@@ -347,6 +351,8 @@ def of_attempts(evidence: Evidence) -> Cause | None:
     if struck.kind is Kind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
         ends = (one.after for one in recording.occurrences if one.after > struck.number and one.kind in _ENDS_AN_ATTEMPT)
         rest = recording.boundaries[struck.number + 1 : next(ends, None)]
+        if any(b.number in recording.followed for b in rest):
+            rest = [b for b in rest + recording.boundaries[recording.follow_ups_from :] if b.number not in recording.followed]
         if {effect_of(b) for b in rest if is_effect(b) and b.message == struck.message} - set(map(effect_of, usual)):
             return Cause.TIMEOUT_AS_FAILURE
     is_dead = any(d.table == DEAD and len(d.surplus) > len(d.missing) for d in evidence.verdict.differences)

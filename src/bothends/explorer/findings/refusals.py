@@ -8,13 +8,17 @@ from dataclasses import dataclass, field
 from bothends.explorer.simulations import Ending
 from bothends.testing.guard import Action, Attempt, OutsideGuard
 
-__all__ = ["Refusals", "RunRefused"]
+__all__ = ["Refusals", "RunRefused", "ThreadLasts"]
 
 _ATTEMPTS_MAX = 100
 
 
 class RunRefused(Exception):
     """The guard has refused an action in this run, so the run cannot be judged."""
+
+
+class ThreadLasts(Exception):
+    """A thread that serves many calls has been ended with one of them, so later runs may wait for it for ever."""
 
 
 @dataclass(slots=True)
@@ -26,7 +30,8 @@ class Refusals:
     def watch(self, run: Callable[[], Ending]) -> tuple[Ending, bool]:
         """Does a run, and returns whether it has met a refusal.
 
-        Work that such a run leaves behind is not noted, since the refusal may have kept the code from waiting for it.
+        Work that such a run leaves behind is not noted, since the refusal may have kept the code from waiting for it. Raises
+        ThreadLasts.
         """
         guard = self.guard
         known, guard.attempts = guard.attempts, {}
@@ -39,4 +44,6 @@ class Refusals:
             if one not in known and len(known) < _ATTEMPTS_MAX:
                 known[one] = None
                 self.first_runs[one] = ending
+        if any(one.action is Action.LASTS for one in made):
+            raise ThreadLasts
         return ending, bool(refused)

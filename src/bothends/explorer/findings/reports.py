@@ -15,7 +15,9 @@ from bothends.testing.guard import Where
 
 __all__ = ["UNCHECKED", "Finding", "Report", "as_text", "guard_line", "baseline_lines", "reference_of", "summary", "total"]
 
-UNCHECKED = frozenset({Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE, Cause.TOO_MANY_ROWS})
+UNCHECKED = frozenset(
+    {Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE, Cause.TOO_MANY_ROWS, Cause.LASTING_THREAD}
+)
 """The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
 
 _MARKS = {"step": " ", "fault": "✗", "again": "↻", "outcome": "="}

@@ -24,7 +24,12 @@ from bothends.testing.stand_ins import Role
 
 __all__ = ["failures", "refused", "wrong_calls"]
 
-_REFUSED = {Action.CALL: Cause.REAL_CALL, Action.WRITE: Cause.REAL_WRITE, Action.LEFT: Cause.LEFT_RUNNING}
+_REFUSED = {
+    Action.CALL: Cause.REAL_CALL,
+    Action.WRITE: Cause.REAL_WRITE,
+    Action.LEFT: Cause.LEFT_RUNNING,
+    Action.LASTS: Cause.LASTING_THREAD,
+}
 _FAKE = (
     "the check copies one database, and has no stand-in for this; check the function in pytest, with recorded(...) around a "
     "fake in its place"
@@ -49,7 +54,7 @@ def refused(refusals: Refusals, own: OwnCode | None) -> list[Finding]:
     for one in refusals.guard.attempts:
         needs_a_case = own is not None and own.is_plain and re.search(r"ctx\.|answering\(|database=|emit", one.advice)
         advice = _PLAIN[one.action] if needs_a_case else one.advice
-        run = refusals.first_runs.get(one) if one.action is not Action.LEFT else None
+        run = refusals.first_runs.get(one) if one.action in (Action.CALL, Action.WRITE) else None
         faults = () if run is None else tuple((run.recording.plan[b.number], b) for b in run.recording.applied)
         before = _story_until_fault(run.recording) if run is not None and faults else []
         story = (*before, Line(one.consumer, one.text.removesuffix(","), one.where))

@@ -14,7 +14,7 @@ from contextlib import (
     closing,
     nullcontext,
 )
-from functools import cached_property
+from functools import cached_property, update_wrapper
 from itertools import islice
 from typing import Any
 
@@ -76,6 +76,11 @@ class Caller(OwnCode):
     def __call__(self) -> Any:
         """Makes the first call, outside of any delivery."""
         return self.invoke(self.messages[0], lambda: None)
+
+    def in_context(self, function: Any) -> Callable[[], object]:
+        other = Caller(function, [Arguments()])
+        other.within = self.within
+        return update_wrapper(lambda: other(), function, updated=())
 
     def label(self, number: int) -> str:
         return f"call #{number}"

@@ -30,6 +30,12 @@ DELIVERIES_MAX = 15
 """Deliveries of one message after which the code counts as stuck."""
 PRODUCED = "event from a Producer"
 _STATUS_IN = {"starlette.exceptions.HTTPException": "status_code", "werkzeug.exceptions.HTTPException": "code"}
+_STATUS_OF = {
+    "django.http.response.Http404": 404,
+    "django.core.exceptions.PermissionDenied": 403,
+    "django.core.exceptions.BadRequest": 400,
+    "django.core.exceptions.SuspiciousOperation": 400,
+}
 
 
 class Rejected(Exception):
@@ -45,7 +51,10 @@ def _status_of(error: BaseException) -> int:
     if isinstance(error, Rejected):
         return error.status
     for kind in type(error).__mro__:
-        if attribute := _STATUS_IN.get(f"{kind.__module__}.{kind.__name__}"):
+        name = f"{kind.__module__}.{kind.__name__}"
+        if name in _STATUS_OF:
+            return _STATUS_OF[name]
+        if attribute := _STATUS_IN.get(name):
             return getattr(error, attribute, None) or 500
     return 500
 
@@ -77,6 +86,10 @@ class OwnCode:
         """Calls the function with one message, and returns a coroutine if that is still to be awaited. Calls ``acknowledge``
         if the sender gets its answer before the end."""
         return self.function(copy.deepcopy(message))
+
+    def in_context(self, function: Callable[[], object]) -> Callable[[], object]:
+        """Returns other code of the user's, made to run in the context that the calls have."""
+        return function
 
     def label(self, number: int) -> str:
         return f"message #{number}"

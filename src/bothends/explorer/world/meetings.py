@@ -104,7 +104,9 @@ def early_tasks(recording: Recording) -> Iterator[tuple[Meeting, Meeting]]:
     name and line that is followed by a commit."""
     seen: set[tuple[str, object]] = set()
     for b in recording.boundaries:
-        if b.call is None or b.call.task is None or (b.call.name, b.where) in seen or b.message == AFTERWARDS:
+        if b.call is None or b.call.task is None or b.call.role is None:  # one with a long delay has no role
+            continue
+        if (b.call.name, b.where) in seen or b.message == AFTERWARDS:
             continue
         rest = (one for one in recording.boundaries[b.number :] if (one.consumer, one.message) == (b.consumer, b.message))
         if any(one.durable and one.kind in (Kind.COMMIT, Kind.SQL) for one in rest):

@@ -11,6 +11,7 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime
 from importlib import import_module
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -49,11 +50,18 @@ def _by_name(function: object, args: Sequence[object] | None, kwargs: Mapping[st
     return as_arguments({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
 
 
-def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, *, is_soon: bool) -> None:
-    """``run`` runs the task, to see whether it may start before the commit."""
-    role = Role.TASK if is_soon else None
+def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay_s: float, *, is_chain: bool = False) -> None:
+    """``run`` runs the task: as a follow-up, or to see whether it may start before the commit."""
+    role = Role.TASK if delay_s < _SOON_S else None
     call = f"{name.rpartition('.')[2]}.delay"
-    make_call(OutsideCall(call, None, arguments, False, effect=Effect.ONCE, role=role, task=run if is_soon else None))
+    due_s = None if is_chain else max(delay_s, 0.0)
+    make_call(OutsideCall(call, None, arguments, False, effect=Effect.ONCE, role=role, task=run, delay_s=due_s))
+
+
+def _seconds_until(due: datetime | str) -> float:
+    """A task with a due time counts as late, since that time may come from a sample's row."""
+    moment = datetime.fromisoformat(due) if isinstance(due, str) else due
+    return max(moment.timestamp() - time.time(), _SOON_S)
 
 
 def _celery(put: Put, recording: Callable[[], Recording]) -> None:
@@ -68,15 +76,18 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
     def queue(name: str, task: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
         def run() -> None:
             try:
-                apply(task, args, kwargs, throw=True)
-            except Retry:
+                apply(task, args, kwargs, throw=True, retries=options.get("retries"), task_id=options.get("task_id"))
+            except Retry as retry:
                 if recording().is_beside:  # it waits for the commit by itself
                     recording().give_up()
+                if retry.sig is not None and recording().follow_ups_from is not None:
+                    retry.sig.apply_async()
 
         shown = _by_name(getattr(task, "__wrapped__", None), args, kwargs)
-        shown += as_arguments({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
-        is_soon = not options.get("eta") and (options.get("countdown") or 0) < _SOON_S
-        _queue(name, shown, run if task is not None else None, is_soon=is_soon or task is None)
+        chain = as_arguments({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
+        shown += chain
+        delay_s = _seconds_until(options["eta"]) if options.get("eta") else options.get("countdown") or 0
+        _queue(name, shown, run if task is not None else None, delay_s, is_chain=bool(chain))
         return EagerResult(
             options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
         )
@@ -113,8 +124,8 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
         if huey.immediate or not isinstance(task, api.Task):  # a group comes here again with each of its tasks
             return plain(huey, task)
         function = inspect.getclosurevars(type(task).execute).nonlocals.get("func", task.execute)
-        is_soon = not task.eta or (task.eta - huey._get_timestamp()).total_seconds() < _SOON_S
-        _queue(task.name, _by_name(function, task.args, task.kwargs), task.execute, is_soon=is_soon)
+        delay_s = (task.eta - huey._get_timestamp()).total_seconds() if task.eta else 0.0
+        _queue(task.name, _by_name(function, task.args, task.kwargs), task.execute, delay_s, is_chain=bool(task.on_complete))
         huey.put_result(task.id, None)  # else code that waits for the result would never end
         return api.Result(huey, task) if huey.results else None
 
@@ -124,11 +135,12 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
 
 def _rq(put: Put) -> None:
     def noting(plain: Any, *, is_soon: bool) -> Callable[..., object]:
-        def enqueue(queue: Any, job: Any, *more: object, **options: object) -> object:
+        def enqueue(queue: Any, job: Any, *more: Any, **options: Any) -> object:
             if not queue.is_async:
                 return plain(queue, job, *more, **options)
             shown = _by_name(None, job.args, job.kwargs)
-            _queue(job.func_name, shown, lambda: job.func(*job.args, **job.kwargs), is_soon=is_soon)
+            delay_s = 0.0 if is_soon else _seconds_until(more[0] if more else options["datetime"])
+            _queue(job.func_name, shown, lambda: job.func(*job.args, **job.kwargs), delay_s)
             return job
 
         return enqueue
@@ -142,7 +154,8 @@ def _dramatiq(put: Put) -> None:
     def enqueue(broker: Any, message: Any, *, delay: int | None = None) -> object:
         function = getattr(broker.actors.get(message.actor_name), "fn", None)
         run = function and functools.partial(function, *message.args, **message.kwargs)
-        _queue(message.actor_name, _by_name(function, message.args, message.kwargs), run, is_soon=(delay or 0) < _SOON_S * 1000)
+        shown = _by_name(function, message.args, message.kwargs)
+        _queue(message.actor_name, shown, run, (delay or 0) / 1000, is_chain="pipe_target" in message.options)
         return message
 
     for kind in _subclasses(sys.modules["dramatiq.broker"].Broker):

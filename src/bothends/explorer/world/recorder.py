@@ -92,6 +92,10 @@ class Recording:
         self.last_runs: dict[str, int] = {}
         """The first boundary of each job's last run. That run is not disturbed: if it were late, it might rightly do the work
         of a next one."""
+        self.follow_ups_from: int | None = None
+        """The first boundary of a follow-up task. Those are not disturbed."""
+        self.followed: set[int] = set()
+        """The boundaries that have queued a follow-up whose steps are compared in their place."""
         self.meet: Callable[[], None] = lambda: None
         """Handles the other message of a meeting. It is called in a thread of its own."""
         self.fire_timers: Callable[[], None] = lambda: None
@@ -186,7 +190,8 @@ class Recording:
         number = len(self.boundaries)
         if number >= self.most:
             raise Runaway(f"a run of this case passes more than {self.most} boundaries; give it fewer events")
-        where = self._where() if self._detailed and users else None
+        is_task = call is not None and call.task is not None
+        where = self._where() if is_task or (self._detailed and users) else None
         boundary = Boundary(
             number,
             kind,

@@ -26,7 +26,7 @@ from bothends.explorer.world.clock import Clock
 from bothends.explorer.world.recorder import Recording, Runaway
 from bothends.explorer.world.scheduler import LAST_TURN_S, Actor, Scheduler, Until, frames_from
 from bothends.testing import clients, leftovers
-from bothends.testing.guard import OutsideGuard, Where, is_users
+from bothends.testing.guard import Action, OutsideGuard, Where, is_users
 from bothends.testing.leftovers import Job
 from bothends.testing.patches import replacing
 
@@ -38,6 +38,7 @@ _STANDARD = sysconfig.get_path("stdlib")
 _PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
 _WRAPPERS = (__file__, clients.__file__, leftovers.__file__)
 _POOLS = "/concurrent/futures/"
+_LOOK_S = 0.05
 
 
 class Scene(Protocol):
@@ -59,6 +60,7 @@ class _Started:
     pool: ThreadPoolExecutor | None = None
     is_awaited: bool = False
     """Whether it was joined, has passed a signal, or has done nothing that a crash could lose."""
+    has_signalled: bool = False
     ended: threading.Lock = field(default_factory=threading.Lock)
     """Held until it is done."""
 
@@ -100,6 +102,7 @@ def scheduling(scene: Scene, modules: Iterable[ModuleType]) -> Iterator[None]:
             (ThreadPoolExecutor, "shutdown", threads.shut_down),
         ):
             put(owner, name, _with_plain(method, getattr(owner, name)))
+        put(threading, "excepthook", partial(_unless_crash, threading.excepthook))
         put(scene.guard, "before_end", threads.end)
         try:
             yield
@@ -283,14 +286,18 @@ class _Threads:
 
     def wait(self, plain: Callable[..., bool], condition: Any, timeout: float | None = None) -> bool:
         is_event = sys._getframe(2).f_code is threading.Event.wait.__code__
-        if (until := self._choose_end(timeout, is_event=is_event)) is None or not condition._is_owned():
+        until = self._choose_end(timeout, is_event=is_event)
+        if (until is None and not self._may_hang(timeout)) or not condition._is_owned():
             return plain(condition, timeout)
         waiter = threading.Lock()
         waiter.acquire()
         condition._waiters.append(waiter)
         state = condition._release_save()
         try:
-            if self._wait(until, lambda: not waiter.locked(), timeout):
+            if until is None:
+                self._wait_while_alive(lambda: waiter.acquire(timeout=_LOOK_S))
+                waiter.release()
+            elif self._wait(until, lambda: not waiter.locked(), timeout):
                 self._note_signal()
         finally:
             condition._acquire_restore(state)
@@ -298,18 +305,39 @@ class _Threads:
                 condition._waiters.remove(waiter)
         return not waiter.locked()
 
+    def _may_hang(self, timeout_s: float | None) -> bool:
+        """Returns whether the user's code waits without a timeout. The explorer's own waits do not count."""
+        if timeout_s is not None or not (self._takes_part() and self._scene.guard.is_handling()):
+            return False
+        files = (frame.f_code.co_filename for frame in _callers())
+        return is_users(next((file for file in files if is_users(file) or file.startswith(_PACKAGE)), __file__))
+
+    def _wait_while_alive(self, wait_a_little: Callable[[], bool]) -> None:
+        """Waits for a thread that takes no turns. Raises Crash if a crash has struck that thread, and it does not answer."""
+        guard = self._scene.guard
+        recording = self._scene.recording
+        dead_s = 0.0
+        while not wait_a_little():
+            dead_s += _LOOK_S * recording.dead
+            if dead_s >= LAST_TURN_S:
+                guard.note(Action.LASTS, "waits for a thread that a crash has ended", "", None)
+                raise Crash
+
     def notify(self, plain: Callable[..., None], condition: threading.Condition, n: int = 1) -> None:
         self._note_signal()
         plain(condition, n)
 
     def _note_signal(self) -> None:
         if (started := self._own.started) is not None:
-            started.is_awaited = True
+            started.is_awaited = started.has_signalled = True
 
-    def join(self, plain: Callable[..., None], thread: threading.Thread, timeout: float | None = None) -> None:
+    def join(self, plain: Callable[..., Any], thread: threading.Thread, timeout: float | None = None) -> None:
         team = self._find_team()
         if team is None or thread is threading.current_thread() or self._choose_end(timeout) is None:
-            plain(thread, timeout)
+            if self._may_hang(timeout):
+                self._wait_while_alive(lambda: plain(thread, _LOOK_S) or not thread.is_alive())
+            else:
+                plain(thread, timeout)
         elif (started := next((one for one in team.started if one.work is thread), None)) is not None:
             started.is_awaited = True
             self._wait(Until.TIMEOUT, lambda: started.actor.is_done, timeout)
@@ -346,7 +374,10 @@ class _Threads:
         left = [one for one in unfinished if not one.actor.is_done or len(recording.boundaries) > steps]
         if not (guard.is_disturbed or recording.is_moot or scheduler.error):
             for one in (*forgotten, *left):
-                guard.note_left(one.work, one.where)
+                if _is_idle(one) and len(recording.boundaries) == steps:
+                    guard.note(Action.LASTS, "a thread that waits for more work", "", one.where)
+                else:
+                    guard.note_left(one.work, one.where)
         scheduler.error = Crash()
         self._teams = {key: one for key, one in self._teams.items() if one is not team}
         for one in team.started:
@@ -357,9 +388,22 @@ class _Threads:
                 one.work.join(LAST_TURN_S if one.actor.is_done else 0.0)
 
 
+def _is_idle(started: _Started) -> bool:
+    """Returns whether a thread has exchanged a signal with the others, and waits for the next one."""
+    wait = started.actor.wait
+    return started.has_signalled and wait is not None and wait.until is Until.TIMEOUT
+
+
+def _unless_crash(hook: Callable[[Any], object], ended: threading.ExceptHookArgs) -> None:
+    if not isinstance(ended.exc_value, Crash):
+        hook(ended)
+
+
 def _call_users_hook(error: Exception) -> None:
     """Python's own hook and pytest's would only print the error, which the story has."""
     hook = threading.excepthook
+    if isinstance(hook, partial) and hook.func is _unless_crash:
+        hook = hook.args[0]
     if is_users(getattr(getattr(hook, "__code__", None), "co_filename", "<")):
         hook(threading.ExceptHookArgs((type(error), error, error.__traceback__, threading.current_thread())))
 

@@ -1,0 +1,101 @@
+"""A task that the code queues only after a fault is run, and what it does is compared."""
+
+import pytest
+
+from tests.explorer.test_functions_blamed import harms
+from tests.explorer.test_functions_compared import check
+
+QUEUES = {
+    "celery": ("", "app.task(acks_late=True)", "f.apply_async(countdown=60)"),
+    "huey": ("import huey", "huey.MemoryHuey().task()", "f.schedule(delay=60)"),
+    "dramatiq": (
+        "import dramatiq.brokers.stub",
+        "dramatiq.actor(broker=dramatiq.brokers.stub.StubBroker())",
+        "f.send_with_options(delay=60_000)",
+    ),
+    "rq": (
+        "import datetime, redis, rq; queue = rq.Queue(connection=redis.Redis('127.0.0.1', 1))",
+        "(lambda f: f)",
+        "queue.enqueue_in(datetime.timedelta(seconds=60), f)",
+    ),
+}
+HANDS_OVER = """
+    @app.task(bind=True)
+    def later(self):
+        {later}
+    def f():
+        if not requests.post(PAY, headers=KEY).ok:
+            later.delay()
+            {then}
+"""
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_a_task_may_queue_itself_anew_and_runs_after_its_delay(lite, queue):
+    head, decorator, again = QUEUES[queue]
+    code = f"""
+        {head}
+        @{decorator}
+        def f():
+            assert time.time() >= (sql("select max(id) from unsent") or 0)
+            sql("delete from unsent")
+            if not requests.post(PAY, headers=KEY).ok:
+                sql(f"insert into unsent values ({{int(time.time()) + 59}})")
+                return {again}
+            sql("update orders set paid = true")
+    """
+    assert check(lite, code) == [], lite.report
+
+
+@pytest.mark.parametrize(
+    ("later", "causes"),
+    [
+        ("requests.post(PAY, headers=KEY)", []),
+        ("requests.post(PAY, headers=KEY) if self.request.retries == 2 else self.retry()", []),
+        ("requests.post(PAY)", ["call_without_key", "other"]),  # doubled after a 504, without its key after a 503
+        ("requests.post(PAY + '/refund')", ["timeout_as_failure"]),
+    ],
+)
+def test_the_work_of_a_follow_up_is_compared(lite, later, causes):
+    assert check(lite, HANDS_OVER.format(later=later, then="")) == causes, lite.report
+
+
+def test_no_second_fault_strikes_a_follow_up(lite):
+    assert check(lite, HANDS_OVER.format(later="requests.post(PAY, headers=KEY)", then=""), "--depth=2") == [], lite.report
+
+
+def test_the_error_of_a_follow_up_is_told(lite):
+    check(lite, HANDS_OVER.format(later="1 / 0", then=""))
+    assert "ZeroDivisionError" in str(lite.report["findings"])
+
+
+def test_a_follow_up_without_a_step_is_compared_as_a_call(lite):
+    """Its body may be in another service."""
+    check(lite, HANDS_OVER.format(later="pass", then="raise OSError"))
+    assert [harm.split()[:2] for harm in harms(lite)] == [["call", "later.delay"]]
+
+
+def test_an_ignored_task_is_not_run(lite):
+    code = HANDS_OVER.format(later="requests.post('https://chat.example')", then="raise OSError")
+    assert check(lite, code, "--ignore=later.delay") == [], lite.report
+
+
+def test_follow_ups_without_an_end_are_reported(lite):
+    assert check(lite, HANDS_OVER.format(later="later.delay()", then="")) == ["no_end"], lite.report
+
+
+def test_a_follow_up_runs_within_the_context_of_the_calls(lite):
+    code = HANDS_OVER.format(later="requests.post(PAY, headers=KEY); flask.current_app.name", then="")
+    code += "    import flask; web = flask.Flask('web')"
+    assert check(lite, code, "--within=app:web.app_context()") == [], lite.report
+
+
+def test_a_task_that_queues_its_next_page_may_also_queue_this_one_anew(lite):
+    code = """
+        @app.task(acks_late=True)
+        def f(page=1):
+            if not requests.put(f"{PAY}/{page}").ok:
+                return f.delay(page)
+            f.delay(page + 1)
+    """
+    assert check(lite, code) == [], lite.report
