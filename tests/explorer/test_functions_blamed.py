@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.explorer.test_functions_compared import check
+from tests.explorer.test_functions_compared import check, says
 
 
 def harms(folder):
@@ -77,3 +77,35 @@ def test_a_generator_that_the_function_returns_is_read(lite, kind):
             return charges()
     """
     assert check(lite, code) == ["call_without_key"], lite.report
+
+
+def test_a_generator_that_is_not_read_to_its_end_gets_a_note(lite):
+    assert check(lite, "def f():\n    requests.put(PAY).raise_for_status()\n    while True: yield") == []
+    assert says(lite, "notes", "after 10,000 items")
+
+
+def test_a_finalizer_changes_no_file_after_the_last_run(lite):
+    code = """
+        import gc
+        gc.disable()
+        class Audit:
+            def __del__(self):
+                open("audit", "w").close()
+        def f():
+            audit = Audit()
+            audit.own = audit
+            requests.put(PAY).raise_for_status()
+    """
+    check(lite, code, "--budget=3")
+    assert not (lite.path / "audit").exists()
+
+
+def test_a_thread_that_only_a_fault_starts_hides_no_finding(lite):
+    code = """
+        from multiprocessing.pool import ThreadPool
+        def f():
+            if not requests.post(PAY).ok:
+                with ThreadPool(1):
+                    raise OSError
+    """
+    assert check(lite, code) == ["call_without_key", "lasting_thread"], lite.report

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.explorer.test_functions_blamed import harms
-from tests.explorer.test_functions_compared import check
+from tests.explorer.test_functions_compared import check, says
 
 QUEUES = {
     "celery": ("", "app.task(acks_late=True)", "f.apply_async(countdown=60)"),
@@ -65,8 +65,8 @@ def test_no_second_fault_strikes_a_follow_up(lite):
 
 
 def test_the_error_of_a_follow_up_is_told(lite):
-    check(lite, HANDS_OVER.format(later="1 / 0", then=""))
-    assert "ZeroDivisionError" in str(lite.report["findings"])
+    check(lite, HANDS_OVER.format(later="raise SystemExit(2)", then=""))
+    assert "SystemExit" in str(lite.report["findings"])
 
 
 def test_a_follow_up_without_a_step_is_compared_as_a_call(lite):
@@ -99,3 +99,71 @@ def test_a_task_that_queues_its_next_page_may_also_queue_this_one_anew(lite):
             f.delay(page + 1)
     """
     assert check(lite, code) == [], lite.report
+
+
+def test_a_follow_up_may_come_before_the_retry(lite):
+    code = """
+        @app.task
+        def cancel():
+            sql("delete from orders where not paid")
+        def f():
+            try:
+                requests.post(PAY, headers=KEY).raise_for_status()
+            except OSError:
+                cancel.delay()
+                raise
+            sql("update orders set paid = true")
+    """
+    assert check(lite, code) == ["timeout_as_failure"], lite.report
+
+
+def test_a_follow_up_may_come_before_the_commit(lite):
+    code = """
+        @app.task
+        def later():
+            if sql("select 1 from unsent"):
+                requests.post(PAY, headers=KEY)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                later.delay()
+            sql("insert or ignore into unsent values (7)")
+    """
+    assert check(lite, code) == ["before_commit"], lite.report
+
+
+@pytest.mark.parametrize(
+    ("queuing", "runs"),
+    [
+        ("later.apply_async([urls], expires=60); urls.clear()", True),
+        ("later.delay(urls, OSError())", False),
+        ("later.apply_async([urls], countdown=600, expires=60)", False),
+    ],
+)
+def test_a_follow_up_gets_what_its_queue_would_deliver(lite, queuing, runs):
+    code = f"""
+        @app.task
+        def later(urls, *_):
+            requests.post(urls[0], headers=KEY)
+        def f():
+            urls = [PAY]
+            if not requests.post(PAY, headers=KEY).ok:
+                {queuing}
+    """
+    assert (check(lite, code) == []) is runs, lite.report
+    assert says(lite, "not_tried", "faults within later") is runs
+
+
+@pytest.mark.parametrize(("delay_s", "is_right"), [(600, True), (7200, False)])
+def test_a_follow_up_and_a_sweeper_run_in_the_order_of_their_times(lite, delay_s, is_right):
+    code = f"""
+        @app.task
+        def later():
+            assert not sql("select 1 from unsent")
+            requests.post(PAY, headers=KEY)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                later.apply_async(countdown={delay_s})
+        def sweep():
+            sql("insert into unsent values (7)")
+    """
+    assert (check(lite, code, "--then=app:sweep") == []) is is_right, lite.report

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
@@ -118,8 +119,9 @@ class Run:
         self._order = deque(plan.order if isinstance(plan, InOrder) else ())
         """Messages that are delivered ahead of their turn."""
         self._errors: list[tuple[str, str]] = []
-        usual = None if isinstance(plan, Meeting) and plan.task is not None else simulation.usual
+        usual = None if isinstance(plan, Meeting) and plan.task is not None and not plan.is_of_follow_up else simulation.usual
         self._follow_ups = None if usual is None else FollowUps(outside, usual, simulation.ignore)
+        self._follow_before_s = math.inf if simulation.then is None else _AFTERWARDS_S
         jobs = () if isinstance(plan, InOrder) and not plan.jobs else simulation.jobs
         self._timetable = Timetable(jobs, recording, self._clock, self._plan_job, late_s)
         self._timers = ExploredTimers(self._database, self._clock, recording)
@@ -151,6 +153,7 @@ class Run:
         if then is not None:
             self._clock.forward(_AFTERWARDS_S)
             self._living(WORKER, lambda: self._run_aside(Handling(getattr(then, "__name__", "then"), AFTERWARDS), then))
+            self._follow_before_s = math.inf
             self._settle(None)
 
     def _settle(self, published: Callable[[Run], None] | None) -> None:
@@ -234,14 +237,20 @@ class Run:
                 )
 
     def _run_task(self, plan: Meeting) -> bool:
-        call = self.recording.boundaries[plan.task or 0].call
-        return self._run_aside(plan.other, call.task) if call is not None and call.task is not None else False
+        step = self.recording.boundaries[plan.task or 0]
+        own = self._simulation.own
+        if step.call is None or (task := step.call.task) is None:
+            return False
+        if self._follow_ups is not None:
+            self._follow_ups.drop_call(step)
+            task = task if own is None else own.in_context(task)
+        return self._run_aside(plan.other, task)
 
     def _follow_up(self) -> bool:
         """Runs the tasks that only a disturbed run queues, and returns whether there were any."""
         recording = self.recording
         own = self._simulation.own
-        if self._follow_ups is None or not (queued := self._follow_ups.take()):
+        if self._follow_ups is None or not (queued := self._follow_ups.take(self._follow_before_s)):
             return False
         recording.follow_ups_from = recording.follow_ups_from or len(recording.boundaries)
         began_s = self._clock.passed_s
@@ -271,7 +280,7 @@ class Run:
         try:
             if inspect.iscoroutine(result := function()):
                 self._simulation.run_async(result)
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             recording.note_error(error)
             self._errors.append((name.consumer, type(error).__name__))
         finally:

@@ -28,6 +28,7 @@ from bothends.explorer.findings.undisturbed import failures, refused, wrong_call
 from bothends.explorer.findings.verdict import Verdict, judge, processed, wrongly_accepted
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, Ending, Simulation
 from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
+from bothends.explorer.world.follow_ups import early_follow_ups
 from bothends.explorer.world.meetings import COPY, GETS, Handling, InOrder, Meeting, early_tasks, meetings
 from bothends.service import Consumer
 
@@ -64,13 +65,15 @@ class Search:
     stalled: bool = False
     cleared: set[str] = field(default_factory=set)
     """Tasks that could be run right after they were queued."""
+    followed: set[str] = field(default_factory=set)
+    """Tasks by which the code has recovered from a fault."""
 
     def report(self, name: str) -> Report:
         try:
             return self._report(name)
         except ThreadLasts:
-            reasons = [one for one in refused(self.refusals, self.simulation.own) if one.cause in UNCHECKED]
-            return Report(name, 0, self.runs, 0, (), self.depth, self.simulation.seed, True, unchecked=tuple(reasons))
+            reasons = [one for one in refused(self.refusals, self.simulation.own) if one.cause is Cause.LASTING_THREAD]
+            return Report(name, 0, self.runs, 0, (), self.depth, self.simulation.seed, True, unchecked=tuple(reasons[:1]))
 
     def _report(self, name: str) -> Report:
         simulation = self.simulation
@@ -112,7 +115,7 @@ class Search:
             simulation.seed,
             self.complete,
             tuple(noted),
-            tuple(left),
+            (*left, *(f"faults within {one}, where a fault has led to that task" for one in sorted(self.followed))),
             unchecked=unchecked,
             accepted=(*self.baseline.accepted(), *self.baseline.added()),
             stale=tuple(self.baseline.stale(self.depth)) if is_searched and self.complete and not unchecked else (),
@@ -224,6 +227,7 @@ class Search:
         except RunRefused:
             return None
         if verdict.ok:
+            self._try_follow_ups_early(ending)
             return ending
         duplicate_fails = False
         if list(plan.values()) == [Fault.DELAYED_COPY]:
@@ -233,6 +237,18 @@ class Search:
         evidence = self._evidence(plan, self.undisturbed, ending, verdict, duplicate_fails)
         self.failed += self.ledger.note(self.assessor.of_fault(evidence))
         return ending if ending.runaway is None else None
+
+    def _try_follow_ups_early(self, late: Ending) -> None:
+        calls = (late.recording.boundaries[number].call for number in late.recording.followed)
+        self.followed.update(call.name.removesuffix(".delay") for call in calls if call is not None)
+        for meeting in early_follow_ups(late.recording):
+            if not self._may_run():
+                return
+            ending, is_refused = self._watch(meeting)
+            if is_refused or ending.recording.is_moot or (verdict := judge(late, ending, self.references.masks)).ok:
+                continue
+            harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
+            self.failed += self.ledger.note([Damage(self._evidence(meeting, late, ending, verdict), {harm})])
 
     def _applies(self, plan: Plan) -> bool:
         return not self.repeat_is_new or _OF_ONE_REQUEST.isdisjoint(plan.values())

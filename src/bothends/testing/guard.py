@@ -25,7 +25,7 @@ from weakref import WeakSet
 
 from bothends.config.urls import normal_database
 from bothends.stores.sqlite.connection import location
-from bothends.testing.leftovers import Job
+from bothends.testing.leftovers import Job, end_pools
 from bothends.testing.opened import path_of
 
 __all__ = [
@@ -159,7 +159,7 @@ class OutsideGuard:
         """Refused actions of threads that no handler is known to use, such as an exporter of metrics, in words."""
         self.on_allowed: Callable[[str, tuple[object, ...]], None] | None = None
         """Tells the kernel's guard of an audit event about files that was allowed, and of its paths."""
-        self.collect: Callable[[], None] = lambda: None
+        self.collect: Callable[[], object] = lambda: None
         """Notes what the kernel's guard has refused since the last time."""
         self._threads: WeakSet[threading.Thread] = WeakSet()
         """The threads that run the handlers, and all that these have started."""
@@ -306,6 +306,8 @@ class OutsideGuard:
         and ends them."""
         self.before_end()
         _, started = self._running.pop(self._innermost())
+        if indirect := [one for one, _ in started if one in self._indirect]:
+            end_pools(indirect)
         for one, where in started:
             if isinstance(one, threading.Thread):
                 if one not in self._joined:

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 import ctypes
+import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from typing import Any
 
-__all__ = ["Job"]
+__all__ = ["Job", "end_pools"]
+
+
+def end_pools(threads: Sequence[object]) -> None:
+    """Terminates the pools of ``multiprocessing`` that have one of these threads. A pool replaces a worker that is ended, and
+    waits for its other threads when the process exits."""
+    for finalizer in list(getattr(sys.modules.get("multiprocessing.util"), "_finalizer_registry", {}).values()):
+        owner = getattr(finalizer, "_weakref", None)
+        if owner is not None and getattr(pool := owner(), "_worker_handler", None) in threads:
+            pool.terminate()
 
 
 class _Ended(BaseException):

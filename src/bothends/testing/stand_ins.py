@@ -95,7 +95,7 @@ class OutsideCall:
     task: Callable[[], object] | None = field(default=None, compare=False)
     """Runs the task that the call has queued."""
     delay_s: float | None = field(default=None, compare=False)
-    """Seconds until that task is due. None if ``task`` is only the first of a chain."""
+    """Seconds until that task is due. None if its queue would do more than ``task``, or less."""
 
 
 class Watcher(Protocol):

@@ -225,6 +225,7 @@ class Files:
         self.stop()
         self._overlay.clear()
         self._home = os.getcwd()
+        self._guard = guard
         guard.made.clear()
         for folder in self._folders:
             self._overlay.make_folder(folder)
@@ -253,7 +254,6 @@ class Files:
         self._between_runs.enter_context(_pausing_collector())
         operations, _PRESENT.operations = _PRESENT.operations, None
         if operations is not None and not self._overlay.is_empty:
-            self._guard = operations.guard
             self._finalize_objects(generation=1)
 
     def _finalize_objects(self, generation: int) -> None:

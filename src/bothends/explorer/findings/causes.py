@@ -321,7 +321,7 @@ def of_fault(evidence: Evidence) -> Cause | None:
     plan = evidence.plan
     faults = set(evidence.plan.values())
     if isinstance(plan, Meeting) and plan.task is not None:
-        return Cause.BEFORE_COMMIT
+        return _of_early_follow_up(evidence.undisturbed.recording, plan.task) if plan.is_of_follow_up else Cause.BEFORE_COMMIT
     if Fault.MEETS in faults:
         if evidence.verdict.deadlock:
             return Cause.DEADLOCK
@@ -329,6 +329,14 @@ def of_fault(evidence: Evidence) -> Cause | None:
     if Fault.MISSED in faults and not evidence.lacking:  # with missed="all" it is only late
         return Cause.LATE_JOB
     return next((_OF_FAULT[fault] for fault in plan.values() if fault in _OF_FAULT), None)
+
+
+def _of_early_follow_up(late: Recording, queued: int) -> Cause:
+    """It has come before a commit of the attempt that queued it, or else before the next attempt."""
+    ends = (one.after for one in late.occurrences if one.after > queued and one.kind in _ENDS_AN_ATTEMPT)
+    if any(b.durable and b.kind in (Kind.COMMIT, Kind.SQL) for b in late.boundaries[queued : next(ends, None)]):
+        return Cause.BEFORE_COMMIT
+    return Cause.TIMEOUT_AS_FAILURE if late.applied[-1].kind is Kind.CALL else Cause.RACE
 
 
 _OF_FAULT = {

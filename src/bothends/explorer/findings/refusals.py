@@ -18,7 +18,7 @@ class RunRefused(Exception):
 
 
 class ThreadLasts(Exception):
-    """A thread that serves many calls has been ended with one of them, so later runs may wait for it for ever."""
+    """A thread that serves many calls has been ended by a crash, so later runs may wait for it for ever."""
 
 
 @dataclass(slots=True)
@@ -44,6 +44,6 @@ class Refusals:
             if one not in known and len(known) < _ATTEMPTS_MAX:
                 known[one] = None
                 self.first_runs[one] = ending
-        if any(one.action is Action.LASTS for one in made):
+        if ending.recording.has_lost_thread:
             raise ThreadLasts
         return ending, bool(refused)

@@ -54,11 +54,11 @@ def refused(refusals: Refusals, own: OwnCode | None) -> list[Finding]:
     for one in refusals.guard.attempts:
         needs_a_case = own is not None and own.is_plain and re.search(r"ctx\.|answering\(|database=|emit", one.advice)
         advice = _PLAIN[one.action] if needs_a_case else one.advice
-        run = refusals.first_runs.get(one) if one.action in (Action.CALL, Action.WRITE) else None
+        run = refusals.first_runs.get(one) if one.action is not Action.LEFT else None
         faults = () if run is None else tuple((run.recording.plan[b.number], b) for b in run.recording.applied)
         before = _story_until_fault(run.recording) if run is not None and faults else []
         story = (*before, Line(one.consumer, one.text.removesuffix(","), one.where))
-        ended = (_ONLY_AFTER_A_FAULT,) if faults else ()
+        ended = (_ONLY_AFTER_A_FAULT,) if run is not None and faults and not run.recording.has_lost_thread else ()
         found.append(Finding(_REFUSED[one.action], one.consumer, faults, one.where, story, ended, advice=advice))
     return found
 

@@ -30,6 +30,11 @@ __all__ = ["Caller"]
 _DRIVERS = ("sqlalchemy.", "sqlite3", "psycopg", "aiosqlite")
 _ITEMS_MAX = 10_000
 """Items that are read of a returned generator, which may have no end."""
+_CUT = f"the generator was closed after {_ITEMS_MAX:,} items, so what it does later is not checked"
+
+
+class _Items(list[object]):
+    """What has been read of a generator."""
 
 
 class Caller(OwnCode):
@@ -111,11 +116,16 @@ class Caller(OwnCode):
     def send(self, sample: Any, acknowledge: Callable[[], None]) -> object:
         """Calls the code as its framework does. Returns a coroutine if ``is_async``."""
         try:
-            return _read_out(self.function(*sample.positional, **sample.named))
+            return self._note_cut(_read_out(self.function(*sample.positional, **sample.named)))
         except SystemExit as ending:
             if ending.code:
                 raise
             return None  # a script has succeeded
+
+    def _note_cut(self, result: object) -> object:
+        if isinstance(result, _Items) and len(result) == _ITEMS_MAX and _CUT not in self.notes:
+            self.notes.append(_CUT)
+        return result
 
     def invoke(self, message: Any, acknowledge: Callable[[], None]) -> object:
         if self.is_async:
@@ -162,7 +172,7 @@ class Caller(OwnCode):
             owned = _transactions(sample, made)
             try:
                 with self.entry.watched():
-                    _accepted(await _read_out_async(await _awaited(self.send(sample, acknowledge))))
+                    _accepted(self._note_cut(await _read_out_async(await _awaited(self.send(sample, acknowledge)))))
                 for one in owned:
                     await _awaited(one.commit())
             except Exception:
@@ -212,13 +222,13 @@ def _read_out(result: Any) -> Any:
     if not inspect.isgenerator(result):
         return result
     with closing(result):
-        return list(islice(result, _ITEMS_MAX))
+        return _Items(islice(result, _ITEMS_MAX))
 
 
 async def _read_out_async(result: Any) -> Any:
     if not inspect.isasyncgen(result):
         return _read_out(result)
-    items = []
+    items = _Items()
     async with aclosing(result):
         async for item in result:
             items.append(item)

@@ -6,13 +6,14 @@ the call that has queued them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
-from bothends.explorer.world.boundaries import Boundary
+from bothends.explorer.world.boundaries import Boundary, Fault
+from bothends.explorer.world.meetings import AFTERWARDS, TASK, Handling, Meeting
 from bothends.explorer.world.outside import OutsideWorld
-from bothends.explorer.world.recorder import Runaway
+from bothends.explorer.world.recorder import Recording, Runaway
 
-__all__ = ["FollowUps"]
+__all__ = ["FollowUps", "early_follow_ups"]
 
 _GENERATIONS_MAX = 15
 _BACK_OFF_FROM = 3
@@ -27,19 +28,22 @@ class FollowUps:
         self._usual = [b for b in usual if b.call is not None and b.call.task is not None]
         self._ignore = ignore
         self._seen = 0
+        self._waiting: list[tuple[float, Boundary]] = []
         self._generations = 0
 
-    def take(self) -> list[tuple[float, Boundary]]:
-        """Returns the steps that have queued one since the last call, each with its delay in seconds, the shortest first.
-        Raises Runaway."""
+    def take(self, before_s: float) -> list[tuple[float, Boundary]]:
+        """Returns the steps that have queued one with a delay of less than ``before_s``, each with its delay in seconds, the
+        shortest first. Raises Runaway."""
         steps = self._outside.recording.boundaries[self._seen :]
         self._seen += len(steps)
         happened = set(map(id, self._outside.calls))
-        found = [
+        self._waiting += [
             (b.call.delay_s, b)
             for b in steps
             if b.call is not None and b.call.delay_s is not None and id(b.call) in happened and self._is_follow_up(b)
         ]
+        found = [one for one in self._waiting if one[0] < before_s]
+        self._waiting = [one for one in self._waiting if one[0] >= before_s]
         self._generations += bool(found)
         if self._generations > _GENERATIONS_MAX:
             self._outside.recording.followed.update(b.number for _, b in found)
@@ -59,3 +63,11 @@ class FollowUps:
     def drop_call(self, step: Boundary) -> None:
         self._outside.recording.followed.add(step.number)
         self._outside.calls[:] = [call for call in self._outside.calls if call is not step.call]
+
+
+def early_follow_ups(recording: Recording) -> Iterator[Meeting]:
+    """Yields this run's plan with a follow-up that runs as soon as it is queued: before a commit, and before a retry."""
+    for b in recording.boundaries[max(recording.plan) + 1 : recording.follow_ups_from or 0]:
+        if b.number in recording.followed and b.call is not None and b.call.role is not None and b.message != AFTERWARDS:
+            other = Handling(b.call.name.removesuffix(".delay"), TASK)
+            yield Meeting({**recording.plan, b.number: Fault.MEETS}, other, task=b.number)

@@ -16,6 +16,7 @@ from bothends.explorer.world.statements import writes
 
 __all__ = [
     "AFTERWARDS",
+    "TASK",
     "COPY",
     "GETS",
     "Forgetting",
@@ -58,6 +59,11 @@ class Meeting(dict[int, Fault]):
         self.other = other
         self.task = task
         """The boundary of the call that has queued ``other``, if that is a task."""
+
+    @property
+    def is_of_follow_up(self) -> bool:
+        """Whether an earlier fault makes the code queue the task."""
+        return self.task is not None and len(self) > 1
 
 
 class InOrder(dict[int, Fault]):

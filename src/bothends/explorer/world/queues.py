@@ -8,11 +8,13 @@ from __future__ import annotations
 import functools
 import hashlib
 import inspect
+import pickle
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from importlib import import_module
+from operator import attrgetter
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -26,6 +28,7 @@ _RETRIES_MAX = 20
 _SOON_S = 60.0
 """Seconds of a task's delay within which it may start before a slow commit."""
 _Shown = tuple[tuple[str, str], ...]
+_Arguments = tuple[Any, Any]
 
 
 def stand_in_for_queues(put: Put, recording: Callable[[], Recording]) -> None:
@@ -50,12 +53,26 @@ def _by_name(function: object, args: Sequence[object] | None, kwargs: Mapping[st
     return as_arguments({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
 
 
-def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay_s: float, *, is_chain: bool = False) -> None:
-    """``run`` runs the task: as a follow-up, or to see whether it may start before the commit."""
+def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay_s: float, *, is_plain: bool) -> None:
+    """``run`` runs the task: as a follow-up, or to see whether it may start before the commit. ``is_plain`` says that
+    its queue would do just that: it can be sent, does not expire first, and is no part of a chain."""
     role = Role.TASK if delay_s < _SOON_S else None
     call = f"{name.rpartition('.')[2]}.delay"
-    due_s = None if is_chain else max(delay_s, 0.0)
+    due_s = max(delay_s, 0.0) if is_plain else None
     make_call(OutsideCall(call, None, arguments, False, effect=Effect.ONCE, role=role, task=run, delay_s=due_s))
+
+
+def _delivered(arguments: _Arguments, send: Callable[[_Arguments], Any]) -> tuple[_Arguments, bool]:
+    """Returns a task's arguments as its worker gets them, and whether they can be sent at all."""
+    try:
+        args, kwargs = send(arguments)
+    except Exception:  # each serializer has errors of its own
+        return arguments, False
+    return (args, kwargs), True
+
+
+def _pickled(arguments: _Arguments) -> Any:
+    return pickle.loads(pickle.dumps(arguments))
 
 
 def _seconds_until(due: datetime | str) -> float:
@@ -71,12 +88,19 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
     from celery.exceptions import Retry
     from celery.result import EagerResult
 
+    serialization = import_module("kombu.serialization")
     apply = Task.apply
 
     def queue(name: str, task: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
+        def send(arguments: _Arguments) -> Any:
+            kind, encoding, body = serialization.dumps(arguments, options.get("serializer") or task.serializer)
+            return serialization.loads(body, kind, encoding, accept={kind})
+
+        sent, is_sent = _delivered((args, kwargs), send)
+
         def run() -> None:
             try:
-                apply(task, args, kwargs, throw=True, retries=options.get("retries"), task_id=options.get("task_id"))
+                apply(task, *sent, throw=True, retries=options.get("retries"), task_id=options.get("task_id"))
             except Retry as retry:
                 if recording().is_beside:  # it waits for the commit by itself
                     recording().give_up()
@@ -87,7 +111,9 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
         chain = as_arguments({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
         shown += chain
         delay_s = _seconds_until(options["eta"]) if options.get("eta") else options.get("countdown") or 0
-        _queue(name, shown, run if task is not None else None, delay_s, is_chain=bool(chain))
+        expires = options.get("expires") or getattr(task, "expires", None)
+        is_in_time = not expires or (expires if isinstance(expires, int | float) else _seconds_until(expires)) > delay_s
+        _queue(name, shown, run if task is not None else None, delay_s, is_plain=is_sent and is_in_time and not chain)
         return EagerResult(
             options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
         )
@@ -124,8 +150,10 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
         if huey.immediate or not isinstance(task, api.Task):  # a group comes here again with each of its tasks
             return plain(huey, task)
         function = inspect.getclosurevars(type(task).execute).nonlocals.get("func", task.execute)
-        delay_s = (task.eta - huey._get_timestamp()).total_seconds() if task.eta else 0.0
-        _queue(task.name, _by_name(function, task.args, task.kwargs), task.execute, delay_s, is_chain=bool(task.on_complete))
+        delay_s = round((task.eta - huey._get_timestamp()).total_seconds()) if task.eta else 0.0
+        shown = _by_name(function, task.args, task.kwargs)
+        (task.args, task.kwargs), is_sent = _delivered((task.args, task.kwargs), _pickled)
+        _queue(task.name, shown, task.execute, delay_s, is_plain=is_sent and not (task.on_complete or task.expires))
         huey.put_result(task.id, None)  # else code that waits for the result would never end
         return api.Result(huey, task) if huey.results else None
 
@@ -140,7 +168,9 @@ def _rq(put: Put) -> None:
                 return plain(queue, job, *more, **options)
             shown = _by_name(None, job.args, job.kwargs)
             delay_s = 0.0 if is_soon else _seconds_until(more[0] if more else options["datetime"])
-            _queue(job.func_name, shown, lambda: job.func(*job.args, **job.kwargs), delay_s)
+            (args, kwargs), is_sent = _delivered((job.args, job.kwargs), _pickled)
+            is_plain = is_sent and not (job._dependency_ids or job.ttl)
+            _queue(job.func_name, shown, lambda: job.func(*args, **kwargs), delay_s, is_plain=is_plain)
             return job
 
         return enqueue
@@ -153,9 +183,12 @@ def _rq(put: Put) -> None:
 def _dramatiq(put: Put) -> None:
     def enqueue(broker: Any, message: Any, *, delay: int | None = None) -> object:
         function = getattr(broker.actors.get(message.actor_name), "fn", None)
-        run = function and functools.partial(function, *message.args, **message.kwargs)
+        arguments_of = attrgetter("args", "kwargs")
+        (args, kwargs), is_sent = _delivered(arguments_of(message), lambda _: arguments_of(message.decode(message.encode())))
+        run = function and functools.partial(function, *args, **kwargs)
+        is_plain = is_sent and message.options.keys().isdisjoint(("pipe_target", "max_age"))
         shown = _by_name(function, message.args, message.kwargs)
-        _queue(message.actor_name, shown, run, (delay or 0) / 1000, is_chain="pipe_target" in message.options)
+        _queue(message.actor_name, shown, run, (delay or 0) / 1000, is_plain=is_plain)
         return message
 
     for kind in _subclasses(sys.modules["dramatiq.broker"].Broker):

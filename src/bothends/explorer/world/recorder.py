@@ -113,6 +113,8 @@ class Recording:
         """Whether the other message has to wait for this one, so that the two cannot run at the same time."""
         self.has_stalled = False
         """Whether it has waited for something other than the database."""
+        self.has_lost_thread = False
+        """Whether the code has waited in vain for a thread that a crash has ended."""
         self.accepted: set[str] = set()
         """The calls of a function that have ended without an error or a refusal."""
         self._is_meeting = False

@@ -320,6 +320,7 @@ class _Threads:
         while not wait_a_little():
             dead_s += _LOOK_S * recording.dead
             if dead_s >= LAST_TURN_S:
+                recording.has_lost_thread = True
                 guard.note(Action.LASTS, "waits for a thread that a crash has ended", "", None)
                 raise Crash
 

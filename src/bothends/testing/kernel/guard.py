@@ -83,6 +83,7 @@ class KernelGuard:
         self._report: Callable[[list[Attempt]], None] = lambda _: None
         self._background: set[int] = set()
         """Older threads that are taken to work for themselves. An unknown thread of C may work for a handler."""
+        self._late: list[Attempt] = []
         self._repeated: list[Refusal] = []
         self._kept: list[Refusal] | None = None
         self._exemptions = threading.local()
@@ -126,7 +127,7 @@ class KernelGuard:
                 yield
             finally:
                 self._send("end")
-                self._collect(guard)
+                self._late = self._collect(guard)
 
     def _install(self, pipe: tuple[int, int]) -> None:
         descriptors = unseen_descriptors()
@@ -240,7 +241,7 @@ class KernelGuard:
         finally:
             self._repeated, self._kept = self._kept, None
 
-    def _collect(self, guard: OutsideGuard) -> None:
+    def _collect(self, guard: OutsideGuard) -> list[Attempt]:
         attempts = []
         refusals, self._repeated = [*self._repeated, *read_refusals(self._refusals)], []
         if self._kept is not None:
@@ -252,11 +253,13 @@ class KernelGuard:
                 guard.note(refusal.action, refusal.text, _ADVICE, refusal.where)
                 attempts.append(refusal.as_attempt(*guard.handling()))
         self._report(attempts)
+        return attempts
 
     def take_late(self) -> list[Attempt]:
-        """Returns what was refused since the last guard has ended, as in finalizers of what its runs have left."""
+        """Returns what was refused since the last run, as in finalizers of what the runs have left."""
         refusals = read_refusals(self._refusals) if self._control is not None else []
-        return [refusal.as_attempt() for refusal in refusals if not self._is_unrelated(refusal)]
+        late, self._late = self._late, []
+        return late + [refusal.as_attempt() for refusal in refusals if not self._is_unrelated(refusal)]
 
     def _is_unrelated(self, refusal: Refusal) -> bool:
         return refusal.thread in self._background and not refusal.has_users_work
