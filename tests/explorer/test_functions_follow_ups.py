@@ -101,8 +101,9 @@ def test_a_task_that_queues_its_next_page_may_also_queue_this_one_anew(lite):
     assert check(lite, code) == [], lite.report
 
 
-def test_a_follow_up_may_come_before_the_retry(lite):
-    code = """
+@pytest.mark.parametrize("delay_s", [0, 60])
+def test_a_follow_up_may_come_before_the_retry(lite, delay_s):
+    code = f"""
         @app.task
         def cancel():
             sql("delete from orders where not paid")
@@ -110,7 +111,7 @@ def test_a_follow_up_may_come_before_the_retry(lite):
             try:
                 requests.post(PAY, headers=KEY).raise_for_status()
             except OSError:
-                cancel.delay()
+                cancel.apply_async(countdown={delay_s})
                 raise
             sql("update orders set paid = true")
     """
@@ -137,6 +138,7 @@ def test_a_follow_up_may_come_before_the_commit(lite):
         ("later.apply_async([urls], expires=60); urls.clear()", True),
         ("later.delay(urls, OSError())", False),
         ("later.apply_async([urls], countdown=600, expires=60)", False),
+        ("import datetime as d; later.apply_async([urls], countdown=30, expires=d.datetime.now())", False),
     ],
 )
 def test_a_follow_up_gets_what_its_queue_would_deliver(lite, queuing, runs):
@@ -164,6 +166,34 @@ def test_a_follow_up_and_a_sweeper_run_in_the_order_of_their_times(lite, delay_s
             if not requests.post(PAY, headers=KEY).ok:
                 later.apply_async(countdown={delay_s})
         def sweep():
-            sql("insert into unsent values (7)")
+            sql("insert or ignore into unsent values (7)")
     """
     assert (check(lite, code, "--then=app:sweep") == []) is is_right, lite.report
+
+
+def test_a_sweeper_also_comes_after_a_late_follow_up(lite):
+    code = """
+        @app.task(acks_late=True)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                return f.apply_async(countdown=7200)
+            sql("update orders set paid = true")
+        def sweep():
+            sql("update orders set cents = 0 where paid")
+    """
+    assert check(lite, code, "--then=app:sweep") == [], lite.report
+
+
+def test_a_follow_up_may_fail_early_if_its_queue_retries_it(lite):
+    code = """
+        import huey
+        @huey.MemoryHuey().task(retries=5, expires=86400)
+        def later():
+            assert sql("select 1 from unsent")
+            requests.post(PAY, headers=KEY)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                later()
+            sql("insert or ignore into unsent values (7)")
+    """
+    assert check(lite, code) == [], lite.report

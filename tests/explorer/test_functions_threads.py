@@ -189,6 +189,12 @@ IDLE = {
         finally:
             pool.close()
             pool.join()""",
+    "a worker that a library keeps": """
+        if not hasattr(queue, "jobs"):
+            queue.jobs = queue.Queue()
+            started(lambda: [(job(), queue.jobs.task_done()) for job in iter(queue.jobs.get, None)])
+        queue.jobs.put(work)
+        queue.jobs.join()""",
     "a worker that stays": """
         jobs = queue.Queue()
         started(lambda: [(job(), jobs.task_done()) for job in iter(jobs.get, None)])

@@ -28,6 +28,7 @@ from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.jobs import job_of
 from bothends.service import Service
 from bothends.testing.callers import RefusingCaller, asking_through
+from bothends.testing.guard import Action
 from bothends.testing.kernel.guard import KERNEL
 
 __all__ = ["BUDGET", "explore"]
@@ -236,6 +237,7 @@ def _of_function(
     with KERNEL.exempt():
         url = project.read_database()
     refused = [one for one in scout.guard.attempts if one.text.startswith("a call ")]  # databases get stand-ins only now
+    refused += [one for one in scout.guard.attempts if one.action is Action.LASTS]
     simulation = replace(scout, url=url or scratch_file(), modules=project.module_names(), refused_before=refused)
     project.scene = simulation
     return simulation

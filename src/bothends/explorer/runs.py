@@ -150,7 +150,10 @@ class Run:
         then = self._simulation.then
         if isinstance(plan, Meeting) and plan.task is not None and self.recording.beside is None:
             self._living(WORKER, lambda: self._run_task(plan))
-        if then is not None:
+        if then is None:
+            return
+        has_later = self._follow_ups is not None and self._follow_ups.let_pass(_AFTERWARDS_S)
+        for _ in range(2 if has_later else 1):  # it is periodic, so it also comes after the last follow-up
             self._clock.forward(_AFTERWARDS_S)
             self._living(WORKER, lambda: self._run_aside(Handling(getattr(then, "__name__", "then"), AFTERWARDS), then))
             self._follow_before_s = math.inf

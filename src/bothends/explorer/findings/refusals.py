@@ -18,7 +18,7 @@ class RunRefused(Exception):
 
 
 class ThreadLasts(Exception):
-    """A thread that serves many calls has been ended by a crash, so later runs may wait for it for ever."""
+    """A thread that serves many calls has been ended, so later runs may wait for it for ever."""
 
 
 @dataclass(slots=True)
@@ -27,6 +27,9 @@ class Refusals:
     first_runs: dict[Attempt, Ending] = field(default_factory=dict)
     """The first run in which each of the guard's attempts was made."""
 
+    def _needs_fault(self, attempt: Attempt) -> bool:
+        return attempt in self.first_runs and bool(self.first_runs[attempt].recording.plan)
+
     def watch(self, run: Callable[[], Ending]) -> tuple[Ending, bool]:
         """Does a run, and returns whether it has met a refusal.
 
@@ -34,6 +37,8 @@ class Refusals:
         ThreadLasts.
         """
         guard = self.guard
+        if any(one.action is Action.LASTS and not self._needs_fault(one) for one in guard.attempts):
+            raise ThreadLasts
         known, guard.attempts = guard.attempts, {}
         try:
             ending = run()

@@ -51,6 +51,11 @@ class FollowUps:
         more_s = 2.0**self._generations if self._generations > _BACK_OFF_FROM else 0.0
         return sorted(((delay_s + more_s, b) for delay_s, b in found), key=lambda one: one[0])
 
+    def let_pass(self, seconds: float) -> bool:
+        """Shortens the delays of those that wait, and returns whether there are any."""
+        self._waiting = [(delay_s - seconds, b) for delay_s, b in self._waiting]
+        return bool(self._waiting)
+
     def _is_follow_up(self, step: Boundary) -> bool:
         call = step.call
         if call is None or call.task is None or call.name in self._ignore or f"call {call.name}" in self._ignore:
@@ -67,7 +72,11 @@ class FollowUps:
 
 def early_follow_ups(recording: Recording) -> Iterator[Meeting]:
     """Yields this run's plan with a follow-up that runs as soon as it is queued: before a commit, and before a retry."""
-    for b in recording.boundaries[max(recording.plan) + 1 : recording.follow_ups_from or 0]:
-        if b.number in recording.followed and b.call is not None and b.call.role is not None and b.message != AFTERWARDS:
+    end = recording.follow_ups_from or 0
+    for b in recording.boundaries[max(recording.plan) + 1 : end]:
+        if b.number not in recording.followed or b.call is None or b.message == AFTERWARDS:
+            continue
+        later = (one for one in recording.occurrences if b.number < one.after < end and one.message == b.message)
+        if b.call.role is not None or any(one.kind in ("raises", "retries") for one in later):  # a retry may take any time
             other = Handling(b.call.name.removesuffix(".delay"), TASK)
             yield Meeting({**recording.plan, b.number: Fault.MEETS}, other, task=b.number)

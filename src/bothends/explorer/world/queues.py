@@ -12,12 +12,13 @@ import pickle
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from importlib import import_module
 from operator import attrgetter
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from bothends.explorer.world.meetings import Meeting
 from bothends.explorer.world.recorder import Recording, Runaway
 from bothends.testing.patches import Put
 from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
@@ -38,9 +39,9 @@ def stand_in_for_queues(put: Put, recording: Callable[[], Recording]) -> None:
     if "huey.api" in sys.modules:
         _huey(put, recording)
     if "rq.queue" in sys.modules:
-        _rq(put)
+        _rq(put, recording)
     if "dramatiq.broker" in sys.modules:
-        _dramatiq(put)
+        _dramatiq(put, recording)
 
 
 def as_arguments(values: Mapping[Any, Any]) -> _Shown:
@@ -76,9 +77,34 @@ def _pickled(arguments: _Arguments) -> Any:
 
 
 def _seconds_until(due: datetime | str) -> float:
-    """A task with a due time counts as late, since that time may come from a sample's row."""
     moment = datetime.fromisoformat(due) if isinstance(due, str) else due
-    return max(moment.timestamp() - time.time(), _SOON_S)
+    return moment.timestamp() - time.time()
+
+
+def _delay_until(due: datetime | str) -> float:
+    """A task with a due time counts as late, since that time may come from a sample's row."""
+    return max(_seconds_until(due), _SOON_S)
+
+
+def _is_in_time(delay_s: float, expires: datetime | timedelta | str | float | None) -> bool:
+    if isinstance(expires, datetime | str):
+        return _seconds_until(expires) > delay_s
+    return not expires or (expires.total_seconds() if isinstance(expires, timedelta) else expires) > delay_s
+
+
+def _retried(run: Callable[[], object], has_retries: object, recording: Callable[[], Recording]) -> Callable[[], object]:
+    """A follow-up may fail for coming too early, if its queue then runs it again."""
+
+    @functools.wraps(run)
+    def retried() -> object:
+        try:
+            return run()
+        except Exception:
+            if isinstance(plan := recording().plan, Meeting) and plan.is_of_follow_up and recording().is_beside:
+                recording().give_up()
+            raise
+
+    return retried if has_retries else run
 
 
 def _celery(put: Put, recording: Callable[[], Recording]) -> None:
@@ -110,9 +136,8 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
         shown = _by_name(getattr(task, "__wrapped__", None), args, kwargs)
         chain = as_arguments({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
         shown += chain
-        delay_s = _seconds_until(options["eta"]) if options.get("eta") else options.get("countdown") or 0
-        expires = options.get("expires") or getattr(task, "expires", None)
-        is_in_time = not expires or (expires if isinstance(expires, int | float) else _seconds_until(expires)) > delay_s
+        delay_s = _delay_until(options["eta"]) if options.get("eta") else options.get("countdown") or 0
+        is_in_time = _is_in_time(delay_s, options.get("expires") or getattr(task, "expires", None))
         _queue(name, shown, run if task is not None else None, delay_s, is_plain=is_sent and is_in_time and not chain)
         return EagerResult(
             options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
@@ -153,7 +178,8 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
         delay_s = round((task.eta - huey._get_timestamp()).total_seconds()) if task.eta else 0.0
         shown = _by_name(function, task.args, task.kwargs)
         (task.args, task.kwargs), is_sent = _delivered((task.args, task.kwargs), _pickled)
-        _queue(task.name, shown, task.execute, delay_s, is_plain=is_sent and not (task.on_complete or task.expires))
+        is_plain = is_sent and _is_in_time(delay_s, task.expires) and not task.on_complete
+        _queue(task.name, shown, _retried(task.execute, task.retries, recording), delay_s, is_plain=is_plain)
         huey.put_result(task.id, None)  # else code that waits for the result would never end
         return api.Result(huey, task) if huey.results else None
 
@@ -161,16 +187,17 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
     put(api.Huey, "enqueue", enqueue)
 
 
-def _rq(put: Put) -> None:
+def _rq(put: Put, recording: Callable[[], Recording]) -> None:
     def noting(plain: Any, *, is_soon: bool) -> Callable[..., object]:
         def enqueue(queue: Any, job: Any, *more: Any, **options: Any) -> object:
             if not queue.is_async:
                 return plain(queue, job, *more, **options)
             shown = _by_name(None, job.args, job.kwargs)
-            delay_s = 0.0 if is_soon else _seconds_until(more[0] if more else options["datetime"])
+            delay_s = 0.0 if is_soon else _delay_until(more[0] if more else options["datetime"])
             (args, kwargs), is_sent = _delivered((job.args, job.kwargs), _pickled)
-            is_plain = is_sent and not (job._dependency_ids or job.ttl)
-            _queue(job.func_name, shown, lambda: job.func(*args, **kwargs), delay_s, is_plain=is_plain)
+            is_plain = is_sent and _is_in_time(delay_s, job.ttl) and not job._dependency_ids
+            run = _retried(lambda: job.func(*args, **kwargs), job.retries_left, recording)
+            _queue(job.func_name, shown, run, delay_s, is_plain=is_plain)
             return job
 
         return enqueue
@@ -180,15 +207,18 @@ def _rq(put: Put) -> None:
     put(kind, "schedule_job", noting(kind.schedule_job, is_soon=False))
 
 
-def _dramatiq(put: Put) -> None:
+def _dramatiq(put: Put, recording: Callable[[], Recording]) -> None:
     def enqueue(broker: Any, message: Any, *, delay: int | None = None) -> object:
-        function = getattr(broker.actors.get(message.actor_name), "fn", None)
+        actor = broker.actors.get(message.actor_name)
+        function = getattr(actor, "fn", None)
+        options = getattr(actor, "options", {}) | message.options
+        delay_s = (delay or 0) / 1000
         arguments_of = attrgetter("args", "kwargs")
         (args, kwargs), is_sent = _delivered(arguments_of(message), lambda _: arguments_of(message.decode(message.encode())))
-        run = function and functools.partial(function, *args, **kwargs)
-        is_plain = is_sent and message.options.keys().isdisjoint(("pipe_target", "max_age"))
+        run = function and _retried(functools.partial(function, *args, **kwargs), options.get("max_retries") != 0, recording)
+        is_plain = is_sent and _is_in_time(delay_s, (options.get("max_age") or 0) / 1000) and "pipe_target" not in options
         shown = _by_name(function, message.args, message.kwargs)
-        _queue(message.actor_name, shown, run, (delay or 0) / 1000, is_plain=is_plain)
+        _queue(message.actor_name, shown, run, delay_s, is_plain=is_plain)
         return message
 
     for kind in _subclasses(sys.modules["dramatiq.broker"].Broker):

@@ -114,7 +114,7 @@ class Recording:
         self.has_stalled = False
         """Whether it has waited for something other than the database."""
         self.has_lost_thread = False
-        """Whether the code has waited in vain for a thread that a crash has ended."""
+        """Whether the code has waited in vain for a thread that the check has ended."""
         self.accepted: set[str] = set()
         """The calls of a function that have ended without an error or a refusal."""
         self._is_meeting = False

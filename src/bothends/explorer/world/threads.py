@@ -119,6 +119,7 @@ class _Threads:
         self._scene = scene
         self.plain_sleep = time.sleep
         self.is_over = False
+        self._has_ended_worker = False
         self._plain_join = threading.Thread.join
         self._own = _OfThread()
         self._teams: dict[bool, _Team] = {}
@@ -313,16 +314,16 @@ class _Threads:
         return is_users(next((file for file in files if is_users(file) or file.startswith(_PACKAGE)), __file__))
 
     def _wait_while_alive(self, wait_a_little: Callable[[], bool]) -> None:
-        """Waits for a thread that takes no turns. Raises Crash if a crash has struck that thread, and it does not answer."""
+        """Waits for a thread that takes no turns. Raises Crash if the check may have ended it, and it does not answer."""
         guard = self._scene.guard
         recording = self._scene.recording
         dead_s = 0.0
         while not wait_a_little():
-            dead_s += _LOOK_S * recording.dead
+            dead_s += _LOOK_S * (recording.dead or self._has_ended_worker)
             if dead_s >= LAST_TURN_S:
                 recording.has_lost_thread = True
-                guard.note(Action.LASTS, "waits for a thread that a crash has ended", "", None)
-                raise Crash
+                guard.note(Action.LASTS, "waits for a thread that the check has ended", "", None)
+                recording.give_up()
 
     def notify(self, plain: Callable[..., None], condition: threading.Condition, n: int = 1) -> None:
         self._note_signal()
@@ -373,6 +374,7 @@ class _Threads:
             scheduler.give_last_turns()
         recording.running = was_running
         left = [one for one in unfinished if not one.actor.is_done or len(recording.boundaries) > steps]
+        self._has_ended_worker |= any(map(_is_idle, left))
         if not (guard.is_disturbed or recording.is_moot or scheduler.error):
             for one in (*forgotten, *left):
                 if _is_idle(one) and len(recording.boundaries) == steps:
