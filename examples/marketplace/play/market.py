@@ -81,6 +81,14 @@ class Market:
         self.bothends("schema", "apply")
         self.topics = self.bothends("topics", "create")["created"]
         self.processes.start()
+        for event in ("ready", "running"):  # its first process, and then all; a slow start is not the first case's fault
+            for name in TABLES:
+                self.wait_for_log(name, event)
+
+    def wait_for_log(self, service: str, event: str) -> None:
+        log = self.folder / f"{service}.log"
+        if not until(lambda: f'"event":"{event}"'.encode() in log.read_bytes()):
+            raise RuntimeError(f"{service} does not start; see {log}")
 
     def close(self) -> None:
         """Stops the processes, and removes what is on servers. The files in the folder stay."""
