@@ -209,7 +209,7 @@ class Cause(enum.Enum):
     )
     LASTING_THREAD = (
         "the code hands work to a thread that the check cannot end and start again with the process",
-        "name the function that does that work, or submit it to a ThreadPoolExecutor",
+        "give the check the function that does the thread's work",
     )
     OTHER = (
         "the disturbed run ends otherwise than the undisturbed one",
