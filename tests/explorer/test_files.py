@@ -11,7 +11,7 @@ import sqlite3
 import tempfile
 import uuid
 import zipfile
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from os import remove
 from pathlib import Path
 from time import time
@@ -20,7 +20,7 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import explore
-from bothends.explorer.files.functions import Files
+from bothends.explorer.files.functions import Files, _pausing_collector
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.world.recorder import Recording
 from bothends.testing.guard import OutsideGuard
@@ -475,3 +475,12 @@ def test_each_process_starts_in_the_same_working_directory(tmp_path, monkeypatch
 
     report = replay(CRASH_AFTER_CALL, export, [()])
     assert (report.ok, Path.cwd()) == (True, tmp_path), str(report)
+
+
+def test_the_collector_stays_paused_until_the_last_of_overlapping_pauses_ends():
+    """Two threads may be within file operations at once."""
+    with ExitStack() as second:
+        with _pausing_collector():
+            second.enter_context(_pausing_collector())
+        assert not gc.isenabled()
+    assert gc.isenabled()
