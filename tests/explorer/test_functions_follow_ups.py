@@ -133,15 +133,17 @@ def test_a_follow_up_may_come_before_the_commit(lite):
 
 
 @pytest.mark.parametrize(
-    ("queuing", "runs"),
+    ("queuing", "obstacle"),
     [
-        ("later.apply_async([urls], expires=60); urls.clear()", True),
-        ("later.delay(urls, OSError())", False),
-        ("later.apply_async([urls], countdown=600, expires=60)", False),
-        ("import datetime as d; later.apply_async([urls], countdown=30, expires=d.datetime.now())", False),
+        ("later.apply_async([urls], expires=60); urls.clear()", None),
+        ("later.delay(urls, OSError())", "Object of type OSError is not JSON serializable"),
+        ("later.apply_async([urls], countdown=600, expires=60)", "expires before it is due"),
+        ("import datetime as d; later.apply_async([urls], countdown=30, expires=d.datetime.now(d.UTC))", "expires before"),
+        ("later.apply_async([urls], link=other.s())", "part of a chain"),
+        ("app.send_task('billing.later')", "its body is elsewhere"),
     ],
 )
-def test_a_follow_up_gets_what_its_queue_would_deliver(lite, queuing, runs):
+def test_a_follow_up_gets_what_its_queue_would_deliver(lite, queuing, obstacle):
     code = f"""
         @app.task
         def later(urls, *_):
@@ -151,8 +153,34 @@ def test_a_follow_up_gets_what_its_queue_would_deliver(lite, queuing, runs):
             if not requests.post(PAY, headers=KEY).ok:
                 {queuing}
     """
+    assert (check(lite, code) == []) is (obstacle is None), lite.report
+    assert says(lite, "not_tried", "faults within later") is (obstacle is None)
+    assert says(lite, "not_tried", obstacle or "faults within later"), lite.report
+
+
+@pytest.mark.parametrize(
+    ("queue", "again", "runs"),
+    [
+        ("dramatiq", "f.send_with_options(delay=60_000, max_age=90_000)", True),
+        ("dramatiq", "f.send_with_options(delay=60_000, max_age=30_000)", False),
+        ("huey", "f.schedule(delay=60, expires=30)", False),
+        ("rq", "queue.enqueue_in(datetime.timedelta(seconds=60), f, ttl=30)", True),  # counts from the due time
+        ("celery", "f.apply_async(expires=datetime.datetime.now(datetime.UTC).replace(tzinfo=None) + HOUR)", True),
+    ],
+)
+def test_a_follow_up_expires_by_the_rule_of_its_queue(lite, queue, again, runs):
+    head, decorator, _ = QUEUES[queue]
+    code = f"""
+        import datetime
+        {head}
+        HOUR = datetime.timedelta(hours=1)
+        os.environ["TZ"] = "JST-9"; time.tzset()  # as Django does
+        @{decorator}
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                {again}
+    """
     assert (check(lite, code) == []) is runs, lite.report
-    assert says(lite, "not_tried", "faults within later") is runs
 
 
 @pytest.mark.parametrize(("delay_s", "is_right"), [(600, True), (7200, False)])
@@ -197,3 +225,15 @@ def test_a_follow_up_may_fail_early_if_its_queue_retries_it(lite):
             sql("insert or ignore into unsent values (7)")
     """
     assert check(lite, code) == [], lite.report
+
+
+@pytest.mark.parametrize("delay", ["countdown=0", "countdown=600", "eta=datetime.datetime.now()"])
+def test_a_task_of_another_service_is_not_queued_before_the_commit_whatever_its_delay(lite, delay):
+    code = f"""
+        import datetime
+        def f():
+            with engine.begin() as connection:
+                connection.exec_driver_sql("update orders set paid = true")
+                app.send_task("shipping.ship", [7], {delay})
+    """
+    assert "before_commit" in check(lite, code), lite.report

@@ -67,6 +67,8 @@ class Search:
     """Tasks that could be run right after they were queued."""
     followed: set[str] = field(default_factory=set)
     """Tasks by which the code has recovered from a fault."""
+    not_followed: dict[str, str] = field(default_factory=dict)
+    """Tasks by which it may recover and which cannot run, each with the reason."""
 
     def report(self, name: str) -> Report:
         try:
@@ -115,11 +117,17 @@ class Search:
             simulation.seed,
             self.complete,
             tuple(noted),
-            (*left, *(f"faults within {one}, where a fault has led to that task" for one in sorted(self.followed))),
+            (*left, *self._follow_ups_not_tried()),
             unchecked=unchecked,
             accepted=(*self.baseline.accepted(), *self.baseline.added()),
             stale=tuple(self.baseline.stale(self.depth)) if is_searched and self.complete and not unchecked else (),
         )
+
+    def _follow_ups_not_tried(self) -> list[str]:
+        return [
+            *(f"faults within {one}, where a fault has led to that task" for one in sorted(self.followed)),
+            *(f"the task {one}, to which a fault has led: {why}" for one, why in sorted(self.not_followed.items())),
+        ]
 
     def _begin(self) -> None:
         """Does the undisturbed run, and one at another time, which shows the values that are not compared."""
@@ -166,6 +174,7 @@ class Search:
         ending, is_refused = self._watch(plan, detailed=detailed, afresh=afresh)
         if is_refused:
             raise RunRefused
+        self.not_followed |= ending.recording.not_followed
         return ending
 
     def _may_run(self, runs: int = 1) -> bool:

@@ -95,7 +95,9 @@ class OutsideCall:
     task: Callable[[], object] | None = field(default=None, compare=False)
     """Runs the task that the call has queued."""
     delay_s: float | None = field(default=None, compare=False)
-    """Seconds until that task is due. None if its queue would do more than ``task``, or less."""
+    """Seconds until that task is due. None if the call has queued none."""
+    obstacle: str = field(default="", compare=False)
+    """Why its queue would do more than ``task``, or less."""
 
 
 class Watcher(Protocol):

@@ -25,7 +25,7 @@ class FollowUps:
 
     def __init__(self, outside: OutsideWorld, usual: Iterable[Boundary], ignore: Sequence[str]) -> None:
         self._outside = outside
-        self._usual = [b for b in usual if b.call is not None and b.call.task is not None]
+        self._usual = [b for b in usual if b.call is not None and b.call.delay_s is not None]
         self._ignore = ignore
         self._seen = 0
         self._waiting: list[tuple[float, Boundary]] = []
@@ -37,11 +37,13 @@ class FollowUps:
         steps = self._outside.recording.boundaries[self._seen :]
         self._seen += len(steps)
         happened = set(map(id, self._outside.calls))
-        self._waiting += [
-            (b.call.delay_s, b)
-            for b in steps
-            if b.call is not None and b.call.delay_s is not None and id(b.call) in happened and self._is_follow_up(b)
-        ]
+        for b in steps:
+            if b.call is None or b.call.delay_s is None or id(b.call) not in happened or not self._is_follow_up(b):
+                continue
+            if b.call.obstacle:
+                self._outside.recording.not_followed.setdefault(b.call.name.removesuffix(".delay"), b.call.obstacle)
+            else:
+                self._waiting.append((b.call.delay_s, b))
         found = [one for one in self._waiting if one[0] < before_s]
         self._waiting = [one for one in self._waiting if one[0] >= before_s]
         self._generations += bool(found)
@@ -58,7 +60,7 @@ class FollowUps:
 
     def _is_follow_up(self, step: Boundary) -> bool:
         call = step.call
-        if call is None or call.task is None or call.name in self._ignore or f"call {call.name}" in self._ignore:
+        if call is None or call.name in self._ignore or f"call {call.name}" in self._ignore:
             return False
         same = [b for b in self._usual if b.call is not None and b.call.name == call.name]
         if call.name == f"{step.consumer}.delay":  # it may also queue itself for other work, such as the next page

@@ -12,9 +12,11 @@ import pickle
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from importlib import import_module
 from operator import attrgetter
+from textwrap import shorten
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -26,6 +28,7 @@ from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
 __all__ = ["as_arguments", "stand_in_for_queues"]
 
 _RETRIES_MAX = 20
+_ERROR_CHARS_MAX = 200
 _SOON_S = 60.0
 """Seconds of a task's delay within which it may start before a slow commit."""
 _Shown = tuple[tuple[str, str], ...]
@@ -54,42 +57,48 @@ def _by_name(function: object, args: Sequence[object] | None, kwargs: Mapping[st
     return as_arguments({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
 
 
-def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay_s: float, *, is_plain: bool) -> None:
-    """``run`` runs the task: as a follow-up, or to see whether it may start before the commit. ``is_plain`` says that
-    its queue would do just that: it can be sent, does not expire first, and is no part of a chain."""
+def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay_s: float, obstacle: str) -> None:
+    """``run`` runs the task: as a follow-up, or to see whether it may start before the commit. ``obstacle`` says why its
+    queue would not do just that, or is empty."""
     role = Role.TASK if delay_s < _SOON_S else None
-    call = f"{name.rpartition('.')[2]}.delay"
-    due_s = max(delay_s, 0.0) if is_plain else None
-    make_call(OutsideCall(call, None, arguments, False, effect=Effect.ONCE, role=role, task=run, delay_s=due_s))
+    call = OutsideCall(f"{name.rpartition('.')[2]}.delay", None, arguments, False, effect=Effect.ONCE, role=role, task=run)
+    make_call(replace(call, delay_s=max(delay_s, 0.0), obstacle="its body is elsewhere" if run is None else obstacle))
 
 
-def _delivered(arguments: _Arguments, send: Callable[[_Arguments], Any]) -> tuple[_Arguments, bool]:
-    """Returns a task's arguments as its worker gets them, and whether they can be sent at all."""
+def _delivered(arguments: _Arguments, send: Callable[[_Arguments], Any]) -> tuple[_Arguments, str]:
+    """Returns a task's arguments as its worker gets them, and the obstacle if they cannot be sent."""
     try:
         args, kwargs = send(arguments)
-    except Exception:  # each serializer has errors of its own
-        return arguments, False
-    return (args, kwargs), True
+    except Exception as error:  # each serializer has errors of its own
+        return arguments, f"its arguments cannot be sent ({type(error).__name__}: {shorten(str(error), _ERROR_CHARS_MAX)})"
+    return (args, kwargs), ""
 
 
 def _pickled(arguments: _Arguments) -> Any:
     return pickle.loads(pickle.dumps(arguments))
 
 
-def _seconds_until(due: datetime | str) -> float:
-    moment = datetime.fromisoformat(due) if isinstance(due, str) else due
-    return moment.timestamp() - time.time()
-
-
-def _delay_until(due: datetime | str) -> float:
+def _delay_until(due: datetime) -> float:
     """A task with a due time counts as late, since that time may come from a sample's row."""
-    return max(_seconds_until(due), _SOON_S)
+    return max(due.timestamp() - time.time(), _SOON_S)
 
 
-def _is_in_time(delay_s: float, expires: datetime | timedelta | str | float | None) -> bool:
-    if isinstance(expires, datetime | str):
-        return _seconds_until(expires) > delay_s
-    return not expires or (expires.total_seconds() if isinstance(expires, timedelta) else expires) > delay_s
+def _obstacle(delay_s: float, *, expires: datetime | timedelta | float | None, chain: object) -> str:
+    if chain:
+        return "it is part of a chain"
+    if not expires:
+        return ""
+    if isinstance(expires, datetime):
+        expires = expires.timestamp() - time.time()
+    elif isinstance(expires, timedelta):
+        expires = expires.total_seconds()
+    return "" if expires > delay_s else "it expires before it is due"
+
+
+def _celery_time(value: Any) -> Any:
+    """Celery also takes a time as text, and reads one without a zone as UTC."""
+    moment = datetime.fromisoformat(value) if isinstance(value, str) else value
+    return moment.replace(tzinfo=UTC) if isinstance(moment, datetime) and moment.tzinfo is None else moment
 
 
 def _retried(run: Callable[[], object], has_retries: object, recording: Callable[[], Recording]) -> Callable[[], object]:
@@ -122,9 +131,7 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
             kind, encoding, body = serialization.dumps(arguments, options.get("serializer") or task.serializer)
             return serialization.loads(body, kind, encoding, accept={kind})
 
-        sent, is_sent = _delivered((args, kwargs), send)
-
-        def run() -> None:
+        def run(sent: _Arguments) -> None:
             try:
                 apply(task, *sent, throw=True, retries=options.get("retries"), task_id=options.get("task_id"))
             except Retry as retry:
@@ -136,9 +143,13 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
         shown = _by_name(getattr(task, "__wrapped__", None), args, kwargs)
         chain = as_arguments({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
         shown += chain
-        delay_s = _delay_until(options["eta"]) if options.get("eta") else options.get("countdown") or 0
-        is_in_time = _is_in_time(delay_s, options.get("expires") or getattr(task, "expires", None))
-        _queue(name, shown, run if task is not None else None, delay_s, is_plain=is_sent and is_in_time and not chain)
+        if task is None:  # another service's: whatever its delay, no run can show that it is safe before the commit
+            _queue(name, shown, None, 0.0, "")
+        else:
+            sent, unsent = _delivered((args, kwargs), send)
+            delay_s = _delay_until(_celery_time(options["eta"])) if options.get("eta") else options.get("countdown") or 0
+            obstacle = unsent or _obstacle(delay_s, expires=_celery_time(options.get("expires") or task.expires), chain=chain)
+            _queue(name, shown, lambda: run(sent), delay_s, obstacle)
         return EagerResult(
             options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
         )
@@ -177,9 +188,9 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
         function = inspect.getclosurevars(type(task).execute).nonlocals.get("func", task.execute)
         delay_s = round((task.eta - huey._get_timestamp()).total_seconds()) if task.eta else 0.0
         shown = _by_name(function, task.args, task.kwargs)
-        (task.args, task.kwargs), is_sent = _delivered((task.args, task.kwargs), _pickled)
-        is_plain = is_sent and _is_in_time(delay_s, task.expires) and not task.on_complete
-        _queue(task.name, shown, _retried(task.execute, task.retries, recording), delay_s, is_plain=is_plain)
+        (task.args, task.kwargs), unsent = _delivered((task.args, task.kwargs), _pickled)
+        obstacle = unsent or _obstacle(delay_s, expires=task.expires, chain=task.on_complete)
+        _queue(task.name, shown, _retried(task.execute, task.retries, recording), delay_s, obstacle)
         huey.put_result(task.id, None)  # else code that waits for the result would never end
         return api.Result(huey, task) if huey.results else None
 
@@ -194,10 +205,10 @@ def _rq(put: Put, recording: Callable[[], Recording]) -> None:
                 return plain(queue, job, *more, **options)
             shown = _by_name(None, job.args, job.kwargs)
             delay_s = 0.0 if is_soon else _delay_until(more[0] if more else options["datetime"])
-            (args, kwargs), is_sent = _delivered((job.args, job.kwargs), _pickled)
-            is_plain = is_sent and _is_in_time(delay_s, job.ttl) and not job._dependency_ids
+            (args, kwargs), unsent = _delivered((job.args, job.kwargs), _pickled)
+            obstacle = unsent or _obstacle(delay_s, expires=None, chain=job._dependency_ids)  # its ttl begins when it is due
             run = _retried(lambda: job.func(*args, **kwargs), job.retries_left, recording)
-            _queue(job.func_name, shown, run, delay_s, is_plain=is_plain)
+            _queue(job.func_name, shown, run, delay_s, obstacle)
             return job
 
         return enqueue
@@ -214,11 +225,11 @@ def _dramatiq(put: Put, recording: Callable[[], Recording]) -> None:
         options = getattr(actor, "options", {}) | message.options
         delay_s = (delay or 0) / 1000
         arguments_of = attrgetter("args", "kwargs")
-        (args, kwargs), is_sent = _delivered(arguments_of(message), lambda _: arguments_of(message.decode(message.encode())))
+        (args, kwargs), unsent = _delivered(arguments_of(message), lambda _: arguments_of(message.decode(message.encode())))
         run = function and _retried(functools.partial(function, *args, **kwargs), options.get("max_retries") != 0, recording)
-        is_plain = is_sent and _is_in_time(delay_s, (options.get("max_age") or 0) / 1000) and "pipe_target" not in options
+        obstacle = unsent or _obstacle(delay_s, expires=(options.get("max_age") or 0) / 1000, chain="pipe_target" in options)
         shown = _by_name(function, message.args, message.kwargs)
-        _queue(message.actor_name, shown, run, delay_s, is_plain=is_plain)
+        _queue(message.actor_name, shown, run, delay_s, obstacle)
         return message
 
     for kind in _subclasses(sys.modules["dramatiq.broker"].Broker):

@@ -96,6 +96,8 @@ class Recording:
         """The first boundary of a follow-up task. Those are not disturbed."""
         self.followed: set[int] = set()
         """The boundaries that have queued a follow-up whose steps are compared in their place."""
+        self.not_followed: dict[str, str] = {}
+        """The follow-ups that cannot run, each with the reason."""
         self.meet: Callable[[], None] = lambda: None
         """Handles the other message of a meeting. It is called in a thread of its own."""
         self.fire_timers: Callable[[], None] = lambda: None
