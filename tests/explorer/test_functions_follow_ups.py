@@ -237,3 +237,97 @@ def test_a_task_of_another_service_is_not_queued_before_the_commit_whatever_its_
                 app.send_task("shipping.ship", [7], {delay})
     """
     assert "before_commit" in check(lite, code), lite.report
+
+
+def test_another_harm_does_not_hide_that_of_an_early_follow_up(lite):
+    code = """
+        @app.task
+        def cancel():
+            sql("delete from orders where not paid")
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                sql("insert or ignore into unsent values (7)")
+                cancel.delay()
+                raise OSError
+            sql("update orders set paid = true")
+    """
+    assert check(lite, code, "--baseline=ok.toml", "--accept=unsent: a log row each") == ["timeout_as_failure"], lite.report
+
+
+@pytest.mark.parametrize(
+    ("delay_s", "waiting", "causes"),
+    [
+        (30, "raise OSError", ["timeout_as_failure"]),
+        (90, "raise self.retry(countdown=600)", ["timeout_as_failure"]),
+        (90, "time.sleep(120)", ["timeout_as_failure"]),
+        (90, "time.sleep(5)", []),
+        (86400, "raise self.retry(countdown=5)", []),
+    ],
+)
+def test_a_follow_up_is_tried_when_it_is_due(lite, delay_s, waiting, causes):
+    code = f"""
+        @app.task
+        def cancel(due):
+            sql(f"delete from orders where not paid and {{due}} < {{time.time()}}")
+        @app.task(bind=True, acks_late=True, autoretry_for=[OSError], default_retry_delay=1)
+        def f(self):
+            while not requests.post(PAY, headers=KEY).ok:
+                cancel.apply_async([time.time() + {delay_s} - 1], countdown={delay_s})
+                {waiting}
+            sql("update orders set paid = true")
+    """
+    assert check(lite, code) == causes, lite.report
+
+
+def test_a_late_follow_up_finds_what_was_committed_before_it_was_due(lite):
+    code = """
+        @app.task
+        def later():
+            if sql("select 1 from unsent"):
+                requests.post(PAY, headers=KEY)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                later.apply_async(countdown=90)
+            sql("insert or ignore into unsent values (7)")
+            time.sleep(120)
+            sql("update orders set paid = true")
+    """
+    assert check(lite, code) == [], lite.report
+
+
+@pytest.mark.parametrize(
+    ("options", "first", "causes"),
+    [
+        ("", "", []),
+        ("throws=(LookupError,)", "", ["before_commit"]),
+        ("retry_when=lambda retries, error: False", "", ["before_commit"]),
+        ("", "requests.post('https://chat.example')", ["before_commit"]),
+    ],
+)
+def test_an_early_failure_is_judged_by_what_its_queue_does_next(lite, options, first, causes):
+    code = f"""
+        import dramatiq.brokers.stub
+        @dramatiq.actor(broker=dramatiq.brokers.stub.StubBroker(), {options})
+        def later():
+            if not sql("select 1 from unsent"):
+                {first}
+                raise LookupError
+            requests.post(PAY, headers=KEY)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                later.send()
+            sql("insert or ignore into unsent values (7)")
+    """
+    assert check(lite, code) == causes, lite.report
+
+
+def test_runs_that_are_compared_have_as_many_sweeps(lite):
+    code = """
+        @app.task(acks_late=True)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                return f.apply_async(countdown=7200)
+        def sweep():
+            sql("update orders set cents = cents + 1")
+    """
+    assert check(lite, code, "--then=app:sweep") == [], lite.report

@@ -23,7 +23,7 @@ from bothends.explorer.loops.loop import Loop
 from bothends.explorer.timers import ExploredTimers
 from bothends.explorer.world.boundaries import RELAY, WORKER, Boundary, Crash, Fault
 from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
-from bothends.explorer.world.follow_ups import FollowUps
+from bothends.explorer.world.follow_ups import FollowUps, due_s
 from bothends.explorer.world.jobs import Timetable
 from bothends.explorer.world.meetings import AFTERWARDS, Forgetting, Handling, InOrder, Meeting
 from bothends.explorer.world.memory import Memory
@@ -125,6 +125,7 @@ class Run:
         jobs = () if isinstance(plan, InOrder) and not plan.jobs else simulation.jobs
         self._timetable = Timetable(jobs, recording, self._clock, self._plan_job, late_s)
         self._timers = ExploredTimers(self._database, self._clock, recording)
+        recording.passed_s = lambda: simulation.clock.passed_s
         recording.fire_timers = self._timers.fire_all
         if isinstance(plan, Forgetting):
             recording.between_attempts = simulation.memory.forget
@@ -152,8 +153,11 @@ class Run:
             self._living(WORKER, lambda: self._run_task(plan))
         if then is None:
             return
-        has_later = self._follow_ups is not None and self._follow_ups.let_pass(_AFTERWARDS_S)
-        for _ in range(2 if has_later else 1):  # it is periodic, so it also comes after the last follow-up
+        if self._follow_ups is not None and self._follow_ups.let_pass(_AFTERWARDS_S):
+            self.recording.sweeps = 2  # it is periodic, so it also comes after the last follow-up
+        elif isinstance(plan, Meeting | InOrder):
+            self.recording.sweeps = plan.sweeps
+        for _ in range(self.recording.sweeps):
             self._clock.forward(_AFTERWARDS_S)
             self._living(WORKER, lambda: self._run_aside(Handling(getattr(then, "__name__", "then"), AFTERWARDS), then))
             self._follow_before_s = math.inf
@@ -246,6 +250,7 @@ class Run:
             return False
         if self._follow_ups is not None:
             self._follow_ups.drop_call(step)
+            self._clock.forward(due_s(self.recording, step) - self._clock.passed_s)
             task = task if own is None else own.in_context(task)
         return self._run_aside(plan.other, task)
 

@@ -235,8 +235,9 @@ class Search:
             verdict = self.references.verdict(ending, plan)
         except RunRefused:
             return None
-        if verdict.ok:
+        if ending.runaway is None:  # also if it has a harm, since that may be accepted
             self._try_follow_ups_early(ending)
+        if verdict.ok:
             return ending
         duplicate_fails = False
         if list(plan.values()) == [Fault.DELAYED_COPY]:
@@ -253,11 +254,10 @@ class Search:
         for meeting in early_follow_ups(late.recording):
             if not self._may_run():
                 return
-            ending, is_refused = self._watch(meeting)
-            if is_refused or ending.recording.is_moot or (verdict := judge(late, ending, self.references.masks)).ok:
-                continue
-            harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
-            self.failed += self.ledger.note([Damage(self._evidence(meeting, late, ending, verdict), {harm})])
+            with suppress(RunRefused):
+                early = self._run(meeting)
+                if not early.recording.is_moot and not self.references.verdict(early, late.recording.plan).ok:
+                    self._judge_early_task(meeting, early, late)
 
     def _applies(self, plan: Plan) -> bool:
         return not self.repeat_is_new or _OF_ONE_REQUEST.isdisjoint(plan.values())
@@ -349,13 +349,17 @@ class Search:
                 continue
             if not reference.saved_state.rows.get(ERRORS):  # a task that fails anyway proves nothing
                 self.cleared.add(f"{meeting.other.consumer}.delay")
-            if ending.recording.is_moot or self._judge_meeting(reference, ending, self.references.masks).ok:
-                continue
-            masks = self._masks_for(after, reference)  # the task may write times and random values of its own
-            if not (verdict := self._judge_meeting(reference, ending, masks)).ok:
-                evidence = replace(self._evidence(meeting, reference, ending, verdict), masks=masks)
-                harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
-                self.failed += self.ledger.note([Damage(evidence, {harm})])
+            if not ending.recording.is_moot:
+                self._judge_early_task(meeting, ending, reference)
+
+    def _judge_early_task(self, meeting: Meeting, early: Ending, late: Ending) -> None:
+        if self._judge_meeting(late, early, self.references.masks).ok:
+            return
+        masks = self._masks_for(late.recording.plan, late)  # the task may write times and random values of its own
+        if not (verdict := self._judge_meeting(late, early, masks)).ok:
+            evidence = replace(self._evidence(meeting, late, early, verdict), masks=masks)
+            harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
+            self.failed += self.ledger.note([Damage(evidence, {harm})])
 
     # The findings
 

@@ -334,7 +334,8 @@ def of_fault(evidence: Evidence) -> Cause | None:
 def _of_early_follow_up(late: Recording, queued: int) -> Cause:
     """It has come before a commit of the attempt that queued it, or else before the next attempt."""
     ends = (one.after for one in late.occurrences if one.after > queued and one.kind in _ENDS_AN_ATTEMPT)
-    if any(b.durable and b.kind in (Kind.COMMIT, Kind.SQL) for b in late.boundaries[queued : next(ends, None)]):
+    is_soon = (call := late.boundaries[queued].call) is not None and call.role is not None
+    if is_soon and any(b.durable and b.kind in (Kind.COMMIT, Kind.SQL) for b in late.boundaries[queued : next(ends, None)]):
         return Cause.BEFORE_COMMIT
     return Cause.TIMEOUT_AS_FAILURE if late.applied[-1].kind is Kind.CALL else Cause.RACE
 

@@ -6,6 +6,7 @@ the call that has queued them.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Sequence
 
 from bothends.explorer.world.boundaries import Boundary, Fault
@@ -13,11 +14,13 @@ from bothends.explorer.world.meetings import AFTERWARDS, TASK, Handling, Meeting
 from bothends.explorer.world.outside import OutsideWorld
 from bothends.explorer.world.recorder import Recording, Runaway
 
-__all__ = ["FollowUps", "early_follow_ups"]
+__all__ = ["FollowUps", "due_s", "early_follow_ups"]
 
 _GENERATIONS_MAX = 15
 _BACK_OFF_FROM = 3
 """Generations after which each waits twice as long, so that a lock with a time limit expires."""
+_RETRY_LATE_S = 3_600.0
+"""Seconds by which a retry may come later than planned, as in a backlog."""
 
 
 class FollowUps:
@@ -72,13 +75,28 @@ class FollowUps:
         self._outside.calls[:] = [call for call in self._outside.calls if call is not step.call]
 
 
+def due_s(recording: Recording, step: Boundary) -> float:
+    """Returns when the task that ``step`` has queued is due, in seconds since the run began."""
+    assert step.call is not None
+    return recording.reached_s[step.number] + (step.call.delay_s or 0.0)
+
+
 def early_follow_ups(recording: Recording) -> Iterator[Meeting]:
-    """Yields this run's plan with a follow-up that runs as soon as it is queued: before a commit, and before a retry."""
-    end = recording.follow_ups_from or 0
-    for b in recording.boundaries[max(recording.plan) + 1 : end]:
+    """Yields this run's plan with a follow-up that runs as soon as it can be due, if its caller has steps left by then."""
+    for b in recording.boundaries[max(recording.plan) + 1 : recording.follow_ups_from or 0]:
         if b.number not in recording.followed or b.call is None or b.message == AFTERWARDS:
             continue
-        later = (one for one in recording.occurrences if b.number < one.after < end and one.message == b.message)
-        if b.call.role is not None or any(one.kind in ("raises", "retries") for one in later):  # a retry may take any time
+        if (after := b.number if b.call.role is not None else _last_before_due(recording, b)) is not None:
             other = Handling(b.call.name.removesuffix(".delay"), TASK)
-            yield Meeting({**recording.plan, b.number: Fault.MEETS}, other, task=b.number)
+            yield Meeting({**recording.plan, after: Fault.MEETS}, other, task=b.number, sweeps=recording.sweeps)
+
+
+def _last_before_due(recording: Recording, queued: Boundary) -> int | None:
+    """Returns the first boundary after which a delayed task can run ahead of its caller's next step."""
+    ends = [one.after for one in recording.occurrences if one.kind in ("raises", "retries") and one.message == queued.message]
+    retry = next((after for after in ends if after > queued.number), math.inf)
+    for b in recording.boundaries[queued.number + 1 : recording.follow_ups_from]:
+        latest_s = recording.reached_s[b.number] + (_RETRY_LATE_S if b.number >= retry else 0.0)
+        if b.message == queued.message and latest_s >= due_s(recording, queued):
+            return b.number - 1
+    return None

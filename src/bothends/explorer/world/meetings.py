@@ -54,11 +54,13 @@ class Handling(NamedTuple):
 class Meeting(dict[int, Fault]):
     """A plan in which ``other`` runs after the boundary with the fault ``MEETS`` or ``CRASH_MEETS``."""
 
-    def __init__(self, faults: Mapping[int, Fault], other: Handling, *, task: int | None = None) -> None:
+    def __init__(self, faults: Mapping[int, Fault], other: Handling, *, task: int | None = None, sweeps: int = 1) -> None:
         super().__init__(faults)
         self.other = other
         self.task = task
         """The boundary of the call that has queued ``other``, if that is a task."""
+        self.sweeps = sweeps
+        """How often the code of ``--then`` runs at least."""
 
     @property
     def is_of_follow_up(self) -> bool:
@@ -69,10 +71,11 @@ class Meeting(dict[int, Fault]):
 class InOrder(dict[int, Fault]):
     """A plan without faults, in which messages are delivered in ``order``. Those that it leaves out come last."""
 
-    def __init__(self, order: Iterable[Handling], *, jobs: bool = True) -> None:
+    def __init__(self, order: Iterable[Handling], *, jobs: bool = True, sweeps: int = 1) -> None:
         super().__init__()
         self.order, self.jobs = tuple(order), jobs
         """``jobs`` says whether scheduled jobs run."""
+        self.sweeps = sweeps
 
 
 class Forgetting(dict[int, Fault]):

@@ -101,19 +101,26 @@ def _celery_time(value: Any) -> Any:
     return moment.replace(tzinfo=UTC) if isinstance(moment, datetime) and moment.tzinfo is None else moment
 
 
-def _retried(run: Callable[[], object], has_retries: object, recording: Callable[[], Recording]) -> Callable[[], object]:
-    """A follow-up may fail for coming too early, if its queue then runs it again."""
+def _is_early_follow_up(recording: Recording) -> bool:
+    return isinstance(recording.plan, Meeting) and recording.plan.is_of_follow_up and recording.is_beside
+
+
+def _retried(
+    name: str, run: Callable[[], object], retries: Callable[[Exception], object], recording: Callable[[], Recording]
+) -> Callable[[], object]:
+    """A follow-up that fails for coming too early is queued again, if its queue ``retries`` that error."""
 
     @functools.wraps(run)
     def retried() -> object:
         try:
             return run()
-        except Exception:
-            if isinstance(plan := recording().plan, Meeting) and plan.is_of_follow_up and recording().is_beside:
-                recording().give_up()
-            raise
+        except Exception as error:
+            if not (_is_early_follow_up(recording()) and retries(error)):
+                raise
+            _queue(name, as_arguments({"after": error}), run, 0.0, "")
+            return None
 
-    return retried if has_retries else run
+    return retried
 
 
 def _celery(put: Put, recording: Callable[[], Recording]) -> None:
@@ -135,9 +142,9 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
             try:
                 apply(task, *sent, throw=True, retries=options.get("retries"), task_id=options.get("task_id"))
             except Retry as retry:
-                if recording().is_beside:  # it waits for the commit by itself
+                if recording().is_beside and not _is_early_follow_up(recording()):  # it waits for the commit by itself
                     recording().give_up()
-                if retry.sig is not None and recording().follow_ups_from is not None:
+                if retry.sig is not None and (recording().is_beside or recording().follow_ups_from is not None):
                     retry.sig.apply_async()
 
         shown = _by_name(getattr(task, "__wrapped__", None), args, kwargs)
@@ -190,7 +197,7 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
         shown = _by_name(function, task.args, task.kwargs)
         (task.args, task.kwargs), unsent = _delivered((task.args, task.kwargs), _pickled)
         obstacle = unsent or _obstacle(delay_s, expires=task.expires, chain=task.on_complete)
-        _queue(task.name, shown, _retried(task.execute, task.retries, recording), delay_s, obstacle)
+        _queue(task.name, shown, _retried(task.name, task.execute, lambda _: task.retries, recording), delay_s, obstacle)
         huey.put_result(task.id, None)  # else code that waits for the result would never end
         return api.Result(huey, task) if huey.results else None
 
@@ -207,7 +214,7 @@ def _rq(put: Put, recording: Callable[[], Recording]) -> None:
             delay_s = 0.0 if is_soon else _delay_until(more[0] if more else options["datetime"])
             (args, kwargs), unsent = _delivered((job.args, job.kwargs), _pickled)
             obstacle = unsent or _obstacle(delay_s, expires=None, chain=job._dependency_ids)  # its ttl begins when it is due
-            run = _retried(lambda: job.func(*args, **kwargs), job.retries_left, recording)
+            run = _retried(job.func_name, lambda: job.func(*args, **kwargs), lambda _: job.retries_left, recording)
             _queue(job.func_name, shown, run, delay_s, obstacle)
             return job
 
@@ -226,7 +233,8 @@ def _dramatiq(put: Put, recording: Callable[[], Recording]) -> None:
         delay_s = (delay or 0) / 1000
         arguments_of = attrgetter("args", "kwargs")
         (args, kwargs), unsent = _delivered(arguments_of(message), lambda _: arguments_of(message.decode(message.encode())))
-        run = function and _retried(functools.partial(function, *args, **kwargs), options.get("max_retries") != 0, recording)
+        retries = functools.partial(_dramatiq_retries, options)
+        run = function and _retried(message.actor_name, functools.partial(function, *args, **kwargs), retries, recording)
         obstacle = unsent or _obstacle(delay_s, expires=(options.get("max_age") or 0) / 1000, chain="pipe_target" in options)
         shown = _by_name(function, message.args, message.kwargs)
         _queue(message.actor_name, shown, run, delay_s, obstacle)
@@ -234,6 +242,12 @@ def _dramatiq(put: Put, recording: Callable[[], Recording]) -> None:
 
     for kind in _subclasses(sys.modules["dramatiq.broker"].Broker):
         put(kind, "enqueue", enqueue)
+
+
+def _dramatiq_retries(options: Mapping[str, Any], error: Exception) -> object:
+    if isinstance(error, options.get("throws") or ()):
+        return False
+    return options["retry_when"](0, error) if options.get("retry_when") else options.get("max_retries") != 0
 
 
 def _subclasses(kind: type[object]) -> Iterator[type[object]]:

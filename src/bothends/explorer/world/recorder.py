@@ -98,6 +98,12 @@ class Recording:
         """The boundaries that have queued a follow-up whose steps are compared in their place."""
         self.not_followed: dict[str, str] = {}
         """The follow-ups that cannot run, each with the reason."""
+        self.sweeps = 1
+        """How often the code of ``--then`` runs, if there is any."""
+        self.passed_s: Callable[[], float] = lambda: 0.0
+        """Returns the simulated seconds since the run began."""
+        self.reached_s: dict[int, float] = {}
+        """That time for each boundary, by number."""
         self.meet: Callable[[], None] = lambda: None
         """Handles the other message of a meeting. It is called in a thread of its own."""
         self.fire_timers: Callable[[], None] = lambda: None
@@ -126,6 +132,7 @@ class Recording:
     def resume(self, before: Recording) -> None:
         """Continues from the state of ``before``, whose boundaries and names this run shares."""
         self.boundaries = list(before.boundaries)
+        self.reached_s = dict(before.reached_s)
         self.occurrences = list(before.occurrences)
         self._names = dict(before._names)
         self._members = dict(before._members)
@@ -212,6 +219,7 @@ class Recording:
             connection=connection,
         )
         self.boundaries.append(boundary)
+        self.reached_s[number] = self.passed_s()
         if where is not None:
             self.places[number] = (where, *users_place(self._is_users))
         if self.applied and kind in (Kind.DELIVER, Kind.RECEIVE, Kind.POLL):
