@@ -261,7 +261,7 @@ def test_another_harm_does_not_hide_that_of_an_early_follow_up(lite):
         (90, "raise self.retry(countdown=600)", ["timeout_as_failure"]),
         (90, "time.sleep(120)", ["timeout_as_failure"]),
         (90, "time.sleep(5)", []),
-        (86400, "raise self.retry(countdown=5)", []),
+        (7200, "import datetime; raise self.retry(eta=datetime.datetime.max)", ["timeout_as_failure"]),
     ],
 )
 def test_a_follow_up_is_tried_when_it_is_due(lite, delay_s, waiting, causes):
@@ -321,13 +321,16 @@ def test_an_early_failure_is_judged_by_what_its_queue_does_next(lite, options, f
     assert check(lite, code) == causes, lite.report
 
 
-def test_runs_that_are_compared_have_as_many_sweeps(lite):
-    code = """
+@pytest.mark.parametrize("rows", ["true", "paid"])
+def test_a_second_sweep_for_a_late_follow_up_is_no_harm(lite, rows):
+    code = f"""
         @app.task(acks_late=True)
         def f():
             if not requests.post(PAY, headers=KEY).ok:
                 return f.apply_async(countdown=7200)
+            sql("update orders set paid = true")
         def sweep():
-            sql("update orders set cents = cents + 1")
+            sql("insert into unsent select count(*) from unsent")
+            sql("update orders set cents = cents + 1 where {rows}")
     """
     assert check(lite, code, "--then=app:sweep") == [], lite.report

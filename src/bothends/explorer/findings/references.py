@@ -31,7 +31,7 @@ class References:
     _in_order: dict[tuple[tuple[Handling, ...], int], Ending] = field(default_factory=dict)
 
     def verdict(self, ending: Ending, plan: Plan) -> Verdict:
-        verdict = judge(self.undisturbed if ending.recording.sweeps == 1 else self._in((), ending), ending, self.masks)
+        verdict = self._judge((), ending)
         faults = set(plan.values())
         if verdict.ok or verdict.runaway is not None or not ending.recording.applied:
             return verdict
@@ -49,7 +49,7 @@ class References:
         if order == _order_of(self.undisturbed):
             return verdict
         if faults != {Fault.REORDER}:
-            by_fault = Verdict(judge(self._in(order, ending), ending, self.masks).differences)
+            by_fault = Verdict(self._judge(order, ending).differences)
             if self.has_invariant:  # a retry keeps answers from before the change of order, so values may be mixed
                 by_fault = by_fault.only(lambda difference: len(difference.missing) != len(difference.surplus))
             if not by_fault.ok:
@@ -65,7 +65,7 @@ class References:
         within_types = _within_types(first, order)
         if within_types == first:
             return verdict
-        if within_types != order and not judge(self._in(within_types, ending), ending, self.masks).ok:
+        if within_types != order and not self._judge(within_types, ending).ok:
             return verdict
         struck = ending.recording.applied[0]
         kind = (struck.consumer, kind_of_message(struck.message))
@@ -74,9 +74,18 @@ class References:
             return verdict.left_undone
         return verdict.overwritten_by(*said_by(self.undisturbed.saved_state, same, struck.message))
 
-    def _in(self, order: Sequence[Handling], disturbed: Ending) -> Ending:
-        """Returns the undisturbed run in that order, with as many sweeps as ``disturbed``."""
-        sweeps = disturbed.recording.sweeps
+    def _judge(self, order: Sequence[Handling], ending: Ending) -> Verdict:
+        """Compares with the undisturbed run in that order. Of two sweeps, a late task's work has met only the last, so each
+        table may be as after one or as after both."""
+        verdict = judge(self._in(order, 1), ending, self.masks)
+        if verdict.ok or ending.recording.sweeps == 1:
+            return verdict
+        wrong = {one.table for one in judge(self._in(order, ending.recording.sweeps), ending, self.masks).differences}
+        return verdict.only(lambda difference: difference.table in wrong)
+
+    def _in(self, order: Sequence[Handling], sweeps: int) -> Ending:
+        if not order and sweeps == 1:
+            return self.undisturbed
         if (key := (tuple(order), sweeps)) not in self._in_order:
             self._in_order[key] = self.run(InOrder(order, sweeps=sweeps))
         return self._in_order[key]

@@ -19,8 +19,6 @@ __all__ = ["FollowUps", "due_s", "early_follow_ups"]
 _GENERATIONS_MAX = 15
 _BACK_OFF_FROM = 3
 """Generations after which each waits twice as long, so that a lock with a time limit expires."""
-_RETRY_LATE_S = 3_600.0
-"""Seconds by which a retry may come later than planned, as in a backlog."""
 
 
 class FollowUps:
@@ -96,7 +94,7 @@ def _last_before_due(recording: Recording, queued: Boundary) -> int | None:
     ends = [one.after for one in recording.occurrences if one.kind in ("raises", "retries") and one.message == queued.message]
     retry = next((after for after in ends if after > queued.number), math.inf)
     for b in recording.boundaries[queued.number + 1 : recording.follow_ups_from]:
-        latest_s = recording.reached_s[b.number] + (_RETRY_LATE_S if b.number >= retry else 0.0)
-        if b.message == queued.message and latest_s >= due_s(recording, queued):
+        is_due = b.number >= retry or recording.reached_s[b.number] >= due_s(recording, queued)  # a retry may take any time
+        if b.message == queued.message and is_due:
             return b.number - 1
     return None
