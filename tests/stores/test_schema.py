@@ -22,7 +22,7 @@ from bothends.stores.dialect import quoted_schema
 from bothends.stores.schema import apply, grants, migrations, script, status
 from bothends.stores.steps import Sql
 from tests.stores.handles import path_of
-from tests.waiting import HANG_S
+from tests.waiting import HANG_S, until
 
 pg = pytest.mark.needs("postgresql")
 TABLES = {
@@ -164,6 +164,31 @@ def test_an_upgrade_that_waits_for_a_handler_locks_nothing_that_its_commit_needs
                 ).fetchall()
                 assert locked == []
                 result = migrating.execute(steps.send(result))
+
+
+@pytest.mark.parametrize("by_hand", [False, True], ids=["apply", "sql"])
+@pytest.mark.parametrize(("first", "second"), [("blocked_keys", "inbox"), ("inbox", "runs"), ("parked", "runs")])
+def test_an_upgrade_does_not_deadlock_with_a_worker(pg_database, monkeypatch, caplog, first, second, by_hand):
+    """A new message begins with the inbox, and the retry of a parked one with its key."""
+    store = open_store(pg_database)
+    apply(store, 8)
+    monkeypatch.setattr(schema, "LOCK_S", HANG_S)
+    monkeypatch.setattr(schema, "sleep", lambda seconds: None)
+    waits = "select count(*) from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))"
+
+    def run_script():
+        with psycopg.connect(pg_database) as person:
+            person.execute(schema.script(store, since=8))
+
+    with ThreadPoolExecutor(1) as pool, psycopg.connect(pg_database, options=f"-c deadlock_timeout={HANG_S}s") as worker:
+        worker.execute(f"delete from bothends.{first}")
+        upgrade = pool.submit(run_script) if by_hand else pool.submit(apply, store)
+        until(lambda: worker.execute(waits).fetchone()[0])
+        worker.execute(f"delete from bothends.{second}")
+        worker.commit()
+        assert upgrade.exception(HANG_S) is None
+    assert [text for text in caplog.messages if text.startswith("migration_waits")] == []
+    assert status(store).ok
 
 
 def test_a_newer_database_is_left_alone(store: Store) -> None:

@@ -24,6 +24,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
+from bothends.stores.migration_locks import lock_statement
 from bothends.stores.shape import Shape, never_on_first_line, shape_of
 from bothends.stores.steps import Sql, Steps, run
 from bothends.system.processes import lives
@@ -54,8 +55,6 @@ NOT_ROLLING = "workers and relays of the earlier release cannot run on the new t
 _FROZEN_S = 30.0
 """Seconds without a statement after which the server ends a migration, which frees its tables."""
 _FIRST_LINE = "first_line"
-_ALTERS_INBOX = "alter table {s}.inbox "
-"""Only the migrations of PostgreSQL name a schema."""
 _ALTERED = re.compile(r"alter table (?:\{s\}\.)?(\w+)")
 _IN_USE = ("0A000", "2BP01")
 """PostgreSQL's errors for a column or table that a view, a rule or a policy uses."""
@@ -86,6 +85,8 @@ class Plan(NamedTuple):
     """SQL that records the new version."""
     rolling: bool
     """False if the workers and relays that run on the tables now must be stopped before."""
+    locks: str
+    """SQL that comes before the steps, if workers may be running."""
 
 
 class _RelaysRun(ConfigError):
@@ -159,7 +160,8 @@ def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
         undone = [(f"{m.name} down", _undo_stray(store, m)) for m in reversed(every) if m.number in found.stray]
         steps = [*undone, (f"{_FIRST_LINE} up", first), *steps]
     rolling = not found.first_line and not 0 < now < _oldest_code(every[now:target])
-    return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling)
+    locks = lock_statement(text for _, text in steps) if rolling and now and target else ""
+    return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling, locks)
 
 
 def _undo_stray(store: Store, migration: Migration) -> str:
@@ -201,10 +203,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
         yield from _no_relay_runs(store)
     if way.steps and target == 0:
         yield from left_positions.leave(store.admin)
-    elif way.rolling and found.version and any(_ALTERS_INBOX in text for _, text in way.steps[1:]):
-        # Handlers use the inbox first and other tables at their commit. In the opposite order each busy worker would deadlock.
-        yield Sql(f"lock table {store.admin.table('inbox')}", rows=False)
-    for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
+    for text in [way.locks] + [text for _, text in way.steps] + [way.finish] * bool(way.steps):
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
     yield from left_positions.take_back(store.admin)  # also after the SQL was run by hand
@@ -248,7 +247,7 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             sleep(LOCK_S)
         raise StoreUnavailable(
             "the migration could not lock the tables of bothends, and nothing was changed; look in pg_stat_activity for a long "
-            "transaction, such as a backup or a handler, and try again when it has ended"
+            "transaction, such as a backup or a handler, and try again when it has ended, or with busy consumers paused"
         )
     finally:
         own.rollback()
@@ -282,6 +281,8 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
         )
     elif name and not first_line:
         parts.append(f"create schema if not exists {name};\n")
+    if way.locks:
+        parts.append(with_schema(way.locks, name))
     parts += [f"-- {step.removesuffix(' up')}\n{with_schema(text, name)}" for step, text in way.steps]
     return "\n".join([*parts, with_schema(way.finish, name)])
 
