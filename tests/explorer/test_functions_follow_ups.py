@@ -321,16 +321,31 @@ def test_an_early_failure_is_judged_by_what_its_queue_does_next(lite, options, f
     assert check(lite, code) == causes, lite.report
 
 
-@pytest.mark.parametrize("rows", ["true", "paid"])
+@pytest.mark.parametrize("rows", ["true", "paid", "paid or id = 8"])
 def test_a_second_sweep_for_a_late_follow_up_is_no_harm(lite, rows):
     code = f"""
         @app.task(acks_late=True)
         def f():
             if not requests.post(PAY, headers=KEY).ok:
                 return f.apply_async(countdown=7200)
-            sql("update orders set paid = true")
+            sql("update orders set paid = true where id = 7")
         def sweep():
             sql("insert into unsent select count(*) from unsent")
             sql("update orders set cents = cents + 1 where {rows}")
     """
     assert check(lite, code, "--then=app:sweep") == [], lite.report
+
+
+@pytest.mark.parametrize("mistake", ["delete from orders where id = 8", "update orders set cents = 0 where id = 8"])
+def test_a_second_sweep_hides_no_harm_in_its_table(lite, mistake):
+    code = f"""
+        @app.task(acks_late=True)
+        def f():
+            if not requests.post(PAY, headers=KEY).ok:
+                sql("{mistake}")
+                f.apply_async(countdown=7200)
+        def sweep():
+            sql("update orders set cents = cents + 1")
+    """
+    check(lite, code, "--then=app:sweep")
+    assert any(harm.startswith("orders") for harm in harms(lite)), lite.report

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from bothends.explorer.databases.saved_states import Difference, Masks, said_by
 from bothends.explorer.findings.verdict import Verdict, judge, processed
@@ -76,12 +77,17 @@ class References:
 
     def _judge(self, order: Sequence[Handling], ending: Ending) -> Verdict:
         """Compares with the undisturbed run in that order. Of two sweeps, a late task's work has met only the last, so each
-        table may be as after one or as after both."""
+        row may be as after one or as after both."""
         verdict = judge(self._in(order, 1), ending, self.masks)
         if verdict.ok or ending.recording.sweeps == 1:
             return verdict
-        wrong = {one.table for one in judge(self._in(order, ending.recording.sweeps), ending, self.masks).differences}
-        return verdict.only(lambda difference: difference.table in wrong)
+        others = {one.table: one for one in judge(self._in(order, ending.recording.sweeps), ending, self.masks).differences}
+        return verdict.only(lambda one: one.table in others and self._share_a_fault(one, others[one.table]))
+
+    def _share_a_fault(self, one: Difference, other: Difference) -> bool:
+        rows = partial(self.masks.mask, one.table)
+        shared = rows(one.surplus) & rows(other.surplus) or rows(one.missing) & rows(other.missing)
+        return bool(shared) or (_lacks_rows(one) and _lacks_rows(other))
 
     def _in(self, order: Sequence[Handling], sweeps: int) -> Ending:
         if not order and sweeps == 1:
