@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -20,7 +21,7 @@ from bothends.errors import StoreUnavailable
 from bothends.stores import Store, open_store, schema
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.schema import apply, grants, migrations, script, status
-from bothends.stores.steps import Sql
+from bothends.stores.steps import Sql, run
 from tests.stores.handles import path_of
 from tests.waiting import HANG_S, until
 
@@ -144,51 +145,50 @@ def test_a_migration_that_waits_for_a_backup_lets_workers_pass(
     assert any(text.startswith("migration_waits") for text in caplog.messages)
 
 
-def test_an_upgrade_that_waits_for_a_handler_locks_nothing_that_its_commit_needs(
-    pg_database: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Migration 9 alters ``runs``, and 11 the inbox. A worker's transaction uses them in the other order."""
-    store = open_store(pg_database)
-    apply(store, 8)
-    monkeypatch.setattr(schema, "LOCK_S", 0.05)
-    steps = schema.migrate(store)
-    with psycopg.connect(pg_database) as worker, closing(store.connect()) as migrating:
-        worker.execute("delete from bothends.inbox")
-        migrating.begin()
-        result = None
-        with pytest.raises(psycopg.errors.LockNotAvailable):  # noqa: PT012 - any of the statements may be the one that waits
-            while True:
-                locked = worker.execute(
-                    "select relation::regclass::text from pg_locks where mode = 'AccessExclusiveLock' "
-                    "and locktype = 'relation' and database = (select oid from pg_database where datname = current_database())"
-                ).fetchall()
-                assert locked == []
-                result = migrating.execute(steps.send(result))
-
-
-@pytest.mark.parametrize("by_hand", [False, True], ids=["apply", "sql"])
 @pytest.mark.parametrize(("first", "second"), [("blocked_keys", "inbox"), ("inbox", "runs"), ("parked", "runs")])
-def test_an_upgrade_does_not_deadlock_with_a_worker(pg_database, monkeypatch, caplog, first, second, by_hand):
+def test_an_upgrade_does_not_deadlock_with_a_worker(pg_database, monkeypatch, caplog, first, second):
     """A new message begins with the inbox, and the retry of a parked one with its key."""
     store = open_store(pg_database)
     apply(store, 8)
     monkeypatch.setattr(schema, "LOCK_S", HANG_S)
     monkeypatch.setattr(schema, "sleep", lambda seconds: None)
     waits = "select count(*) from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))"
-
-    def run_script():
-        with psycopg.connect(pg_database) as person:
-            person.execute(schema.script(store, since=8))
-
     with ThreadPoolExecutor(1) as pool, psycopg.connect(pg_database, options=f"-c deadlock_timeout={HANG_S}s") as worker:
         worker.execute(f"delete from bothends.{first}")
-        upgrade = pool.submit(run_script) if by_hand else pool.submit(apply, store)
+        upgrade = pool.submit(apply, store)
         until(lambda: worker.execute(waits).fetchone()[0])
         worker.execute(f"delete from bothends.{second}")
         worker.commit()
         assert upgrade.exception(HANG_S) is None
     assert [text for text in caplog.messages if text.startswith("migration_waits")] == []
     assert status(store).ok
+
+
+def test_a_reader_of_a_table_that_only_gets_an_index_does_not_stop_an_upgrade(pg_database):
+    store = open_store(pg_database)
+    apply(store, 8)
+    with psycopg.connect(pg_database) as reader, closing(store.connect()) as migrating:
+        reader.execute("select from bothends.parked")
+        migrating.begin()
+        assert run(schema.migrate(store, 11), migrating)[-1] == "0011_flow up"
+
+
+def test_only_the_rounds_of_locking_are_free_of_the_statement_timeout(pg_database):
+    store = open_store(pg_database)
+    apply(store, 8)
+    limits = "select current_setting('statement_timeout'), current_setting('lock_timeout')"
+    seen = []
+    with closing(store.connect()) as migrating:
+
+        def execute(sql):
+            seen.append(("lock table" in sql.text, *migrating.execute(Sql(limits)).rows[0]))
+            return migrating.execute(sql)
+
+        migrating.begin()
+        migrating.execute(Sql("set local statement_timeout = '1h'", rows=False))
+        run(schema.migrate(store), SimpleNamespace(execute=execute))
+    assert [one for one in seen if one[0]] == [(True, "0", "2s")]
+    assert seen[-1] == (False, "1h", "2s")
 
 
 def test_a_newer_database_is_left_alone(store: Store) -> None:

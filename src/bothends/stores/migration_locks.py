@@ -9,20 +9,22 @@ waits for each table, and leaves a deadlock to the server.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 
-__all__ = ["lock_statement"]
+from bothends.stores.migration_files import with_schema
+from bothends.stores.steps import Sql, Steps
 
-_LOCKED = re.compile(
-    r"^(?:alter table|(?:create|drop) (?:unique |constraint )?(?:index|trigger)\b[^;]*?\son) \{s\}\.(\w+)", re.MULTILINE
-)
+__all__ = ["lock_tables"]
+
+_ALTERED = re.compile(r"^(?:alter table|drop trigger \w+ on) \{s\}\.(\w+)", re.MULTILINE)
 """Only the migrations of a server name a schema."""
-_ROUNDS = """-- Locks all tables that change, in an order in which no worker deadlocks with this.
-do $$
+_INDEXED = re.compile(r"^create (?:unique )?index\b[^;]*?\son \{s\}\.(\w+)", re.MULTILINE)
+_SET_TIMEOUT = "select set_config('statement_timeout', :limit, true)"
+_ROUNDS = """do $$
 declare
     rounds constant int = 6;
     patience constant text = current_setting('lock_timeout');
-    wanted regclass[] = array_remove(array[{tables}], null);
+    altered constant regclass[] = {altered};
+    wanted regclass[] = {wanted};
     one regclass;
     began timestamptz;
 begin
@@ -30,7 +32,7 @@ begin
         began = clock_timestamp();
         begin
             foreach one in array wanted loop
-                execute 'lock table ' || one::text;
+                execute 'lock table ' || one::text || case when one = any(altered) then '' else ' in share mode' end;
                 perform set_config('lock_timeout', '100ms', true) where round < rounds;
             end loop;
             perform set_config('lock_timeout', patience, true);
@@ -43,12 +45,23 @@ begin
         wanted = one || array_remove(wanted, one);
         perform pg_sleep_for(greatest(clock_timestamp() - began, '200 ms'));
     end loop;
-end $$;
-"""
+end $$"""
 
 
-def lock_statement(migrations: Iterable[str]) -> str:
-    """Returns the SQL that locks the existing tables which these texts alter or index, or nothing for fewer than two."""
-    tables = {table for text in migrations for table in _LOCKED.findall(text)}
+def lock_tables(migrations: str, schema: str) -> Steps[None]:
+    """Inside, with a limit on waits for locks. Locks the existing tables which that SQL alters or indexes, if it has two or
+    more. ``schema`` is quoted."""
+    altered = set(_ALTERED.findall(migrations))
+    wanted = altered.union(_INDEXED.findall(migrations))
+    if len(wanted) < 2:
+        return
+    limit = (yield Sql("select current_setting('statement_timeout')")).rows[0][0]
+    yield Sql(_SET_TIMEOUT, {"limit": "0"})  # all rounds are one statement
+    yield Sql(with_schema(_ROUNDS.format(wanted=_array(wanted), altered=_array(altered)), schema), rows=False)
+    yield Sql(_SET_TIMEOUT, {"limit": limit})
+
+
+def _array(tables: set[str]) -> str:
     in_order = sorted(tables, key=lambda table: (table != "inbox", table))  # most transactions begin there
-    return _ROUNDS.format(tables=", ".join(f"to_regclass('{{s}}.{table}')" for table in in_order)) if len(tables) > 1 else ""
+    names = ", ".join(f"to_regclass('{{s}}.{table}')" for table in in_order)
+    return f"array_remove(array[{names}]::regclass[], null)"

@@ -24,7 +24,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
-from bothends.stores.migration_locks import lock_statement
+from bothends.stores.migration_locks import lock_tables
 from bothends.stores.shape import Shape, never_on_first_line, shape_of
 from bothends.stores.steps import Sql, Steps, run
 from bothends.system.processes import lives
@@ -85,8 +85,6 @@ class Plan(NamedTuple):
     """SQL that records the new version."""
     rolling: bool
     """False if the workers and relays that run on the tables now must be stopped before."""
-    locks: str
-    """SQL that comes before the steps, if workers may be running."""
 
 
 class _RelaysRun(ConfigError):
@@ -160,8 +158,7 @@ def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
         undone = [(f"{m.name} down", _undo_stray(store, m)) for m in reversed(every) if m.number in found.stray]
         steps = [*undone, (f"{_FIRST_LINE} up", first), *steps]
     rolling = not found.first_line and not 0 < now < _oldest_code(every[now:target])
-    locks = lock_statement(text for _, text in steps) if rolling and now and target else ""
-    return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling, locks)
+    return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling)
 
 
 def _undo_stray(store: Store, migration: Migration) -> str:
@@ -203,7 +200,9 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
         yield from _no_relay_runs(store)
     if way.steps and target == 0:
         yield from left_positions.leave(store.admin)
-    for text in [way.locks] + [text for _, text in way.steps] + [way.finish] * bool(way.steps):
+    elif way.rolling and found.version:
+        yield from lock_tables("\n".join(text for _, text in way.steps), store.admin.quoted)
+    for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
     yield from left_positions.take_back(store.admin)  # also after the SQL was run by hand
@@ -281,8 +280,6 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
         )
     elif name and not first_line:
         parts.append(f"create schema if not exists {name};\n")
-    if way.locks:
-        parts.append(with_schema(way.locks, name))
     parts += [f"-- {step.removesuffix(' up')}\n{with_schema(text, name)}" for step, text in way.steps]
     return "\n".join([*parts, with_schema(way.finish, name)])
 
