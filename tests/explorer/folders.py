@@ -57,7 +57,7 @@ class Folder:
         place, that the exit status fits, and that the user's database is unchanged."""
         before = self.rows()
         done = self.run("bothends", "check", *arguments, "--json")
-        assert (done.returncode in (0, 1, 3), done.stderr) == (True, ""), done.stdout
+        assert (done.returncode in (0, 1, 3), done.stderr) == (True, ""), done
         (self.report,) = json.loads(done.stdout)["cases"]
         assert self.rows() == before
         found, unchecked = ([one["cause"] for one in self.report[part]] for part in ("findings", "could_not_check"))
