@@ -43,7 +43,8 @@ class Charged:
 
 
 shop = Service(NAME)
-PATIENT = Retry(attempts=None, first_s=0.05, cap_s=0.5, crashes=None)
+PATIENT = Retry(attempts=None, first_s=0.05, cap_s=5.0, crashes=None)
+"""The releases run due retries before all new messages. With a lower cap, the jammed keys alone occupy a slow machine."""
 
 
 def sql(db, text, *values):
