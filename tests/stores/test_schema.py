@@ -191,6 +191,33 @@ def test_only_the_rounds_of_locking_are_free_of_the_statement_timeout(pg_databas
     assert seen[-1] == (False, "1h", "2s")
 
 
+@pytest.mark.parametrize("version", range(8, len(migrations("postgresql"))))
+def test_an_upgrade_locks_ahead_all_that_it_will_keep_writers_from(pg_database, version):
+    """The tables are found by patterns, which would miss a new kind of statement. One table alone needs no order."""
+    store = open_store(pg_database)
+    apply(store, version)
+    locks = Sql(
+        "select relation, bool_or(mode <> 'ShareLock') from pg_locks where pid = pg_backend_pid() and mode in "
+        "('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock') group by relation"
+    )
+    with closing(store.connect()) as migrating:
+        tables = dict(migrating.execute(Sql("select oid, relname from pg_class where relkind in ('r', 'p')")).rows)
+        ahead = {}
+
+        def locked():
+            return {tables[oid]: is_altered for oid, is_altered in migrating.execute(locks).rows if oid in tables}
+
+        def execute(sql):
+            result = migrating.execute(sql)
+            if "rounds constant" in sql.text:
+                ahead.update(locked())
+            return result
+
+        migrating.begin()
+        run(schema.migrate(store, version + 1), SimpleNamespace(execute=execute))
+        assert ahead == (locked() if len(locked()) > 1 else {})
+
+
 def test_a_newer_database_is_left_alone(store: Store) -> None:
     apply(store)
     meta = "bothends_meta" if store.dialect.name == "sqlite" else '"bothends".meta'

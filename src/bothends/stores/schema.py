@@ -221,7 +221,7 @@ def _no_relay_runs(store: Store) -> Steps[None]:
 def apply(store: Store, target: int | None = None, *, connection: Connection | None = None) -> list[str]:
     """Migrates ``store`` in one transaction, on ``connection`` or a new one, and returns the migrations that were run. Raises
     ConfigError as ``migrate`` does, after about 20 s if old processes run; and StoreUnavailable, also if other transactions
-    keep a table locked for about 40 s."""
+    keep a table locked for about 40 s, or several in turn for minutes."""
     own = connection or store.connect(name="bothends schema")
     try:
         for tries_left in reversed(range(TRIES)):
