@@ -1,5 +1,7 @@
 """``survives_every_crash`` with a team's own fixtures of SQLAlchemy, psycopg and sqlite3."""
 
+import pytest
+
 FIXTURES = """
     import os, sqlite3, types, psycopg, pytest
     from sqlalchemy import StaticPool, create_engine, text
@@ -76,7 +78,9 @@ FIXTURES = """
 """
 
 
-def test_the_fixture_starts_from_uncommitted_rows_and_leaves_them(folder):
+@pytest.mark.parametrize(("name", "cases"), [("found", 2), ("within_containers", 2), ("silent", 2), ("a_connection", 1)])
+def test_the_fixture_starts_from_uncommitted_rows_and_leaves_them(folder, name, cases):
     folder.write("test_fees.py", FIXTURES)
-    done = folder.run("pytest", "-q", "-p", "no:django", "-p", "no:cacheprovider", "-p", "no:randomly")
-    assert "7 passed" in done.stdout, done.stdout
+    done = folder.run("pytest", "-q", "-p", "no:django", "-p", "no:cacheprovider", "-p", "no:randomly", "-k", f"test_{name}")
+    assert f"{cases} passed" in done.stdout, done.stdout
+    assert done.returncode == 0, done.stdout
