@@ -57,11 +57,17 @@ if TYPE_CHECKING:
     from bothends.outbox import Outbox as Outbox
     from bothends.outbox import SyncTransaction as SyncTransaction
     from bothends.runtime.embedded import running as running
+    from bothends.sagas.endings import SagaEnd as SagaEnd
     from bothends.service import BatchHandlerDecorator as BatchHandlerDecorator
     from bothends.service import Consumer as Consumer
     from bothends.service import HandlerDecorator as HandlerDecorator
     from bothends.service import Service as Service
     from bothends.service.on_dead import HandlerFailure as HandlerFailure
+    from bothends.service.sagas.context import SagaContext as SagaContext
+    from bothends.service.sagas.definition import AbortRequested as AbortRequested
+    from bothends.service.sagas.definition import StepFailed as StepFailed
+    from bothends.service.sagas.definition import TimedOut as TimedOut
+    from bothends.service.sagas.saga import Saga as Saga
     from bothends.timers import Timers as Timers
     from bothends.versions import downcast as downcast
     from bothends.versions import upcast as upcast
@@ -85,8 +91,12 @@ _ROOMS = {
     "message": "Message",
     "outbox": "AddOptions AsyncTransaction Outbox SyncTransaction",
     "runtime.embedded": "running",
+    "sagas.endings": "SagaEnd",
     "service": "BatchHandlerDecorator Consumer HandlerDecorator Service",
     "service.on_dead": "HandlerFailure",
+    "service.sagas.context": "SagaContext",
+    "service.sagas.definition": "AbortRequested StepFailed TimedOut",
+    "service.sagas.saga": "Saga",
     "timers": "Timers",
     "versions": "downcast upcast",
 }

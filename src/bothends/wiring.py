@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from bothends.brokers.contract import Broker
     from bothends.relay.hooks import RelayHooks
     from bothends.relay.pipeline import Pipeline
+    from bothends.sagas.deadline_thread import DeadlineThread
     from bothends.service import Consumer
     from bothends.stores import Store
     from bothends.stores.connection import Connection
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from bothends.worker.host import Host
 
 __all__ = ["WorkerThreads", "import_features", "relay_hooks", "status_hooks", "upgrade"]
+
+_Threads = dict[str, Callable[[threading.Event, threading.Event], None]]
 
 
 def import_features() -> None:
@@ -43,9 +46,11 @@ def relay_hooks(store: Store, pipeline: Pipeline) -> RelayHooks:
 
 def status_hooks() -> StatusHooks:
     """The ``hooks`` of the status, its findings, gauges and alerts."""
+    from bothends.admin.hooks import JoinedHooks
+    from bothends.sagas.status_hooks import SagaStatusHooks
     from bothends.verification.status_hooks import VerificationStatus
 
-    return VerificationStatus()
+    return JoinedHooks(VerificationStatus(), SagaStatusHooks())
 
 
 def upgrade(consumer: Consumer, name: str, row: Recorded, store: Store, connection: Connection, broker: Broker) -> Upgrade:
@@ -60,12 +65,26 @@ class WorkerThreads:
 
     def __init__(self) -> None:
         self._verifiers: dict[tuple[Host, str], Verifier] = {}
+        self._deadlines: dict[tuple[Host, str], DeadlineThread] = {}
 
     def add(
         self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, *, create_queues: bool
-    ) -> dict[str, Callable[[threading.Event, threading.Event], None]]:
+    ) -> _Threads:
         """Returns, by name, the threads that must run for ``worker`` besides those returned before. ``open_broker`` returns a
         client of their own; without it they use the worker's."""
+        threads = self._add_to_verifier(worker, broker_url, open_broker, create_queues)
+        return threads if worker.consumer.saga is None else threads | self._add_to_deadlines(worker, broker_url, open_broker)
+
+    def _add_to_deadlines(self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None) -> _Threads:
+        from bothends.sagas.deadline_thread import DeadlineThread
+
+        thread = self._deadlines.setdefault((worker.host, broker_url), DeadlineThread(open_broker))
+        thread.workers.append(worker)
+        return {f"deadlines {worker.consumer.service.name}": thread.run} if len(thread.workers) == 1 else {}
+
+    def _add_to_verifier(
+        self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, create_queues: bool
+    ) -> _Threads:
         from bothends.service.verifiable import cannot_verify
         from bothends.verification.verifier import Verifier
 

@@ -117,6 +117,11 @@ def unhandled_work(name: str, counts: Mapping[str, int | None]) -> str | None:
             f"{name} has {'an unknown number of' if queued is None else queued} messages in its queues, which would "
             f"be deleted; let a worker of it finish them, or add --unhandled"
         )
+    if instances := counts.get("sagas"):
+        return (
+            f"{name} has {amount(instances, 'open instance')}, whose steps would never be undone; put the saga back until "
+            f"`bothends sagas list` shows none, or add --unhandled"
+        )
     if lost := counts.get("missing"):
         return (
             f"{name} is missing {amount(lost, 'event')}, which would never be handled; `bothends missing list` shows "

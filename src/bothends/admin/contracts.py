@@ -113,6 +113,7 @@ def _declared(service: Service) -> list[EventType]:
         for consumer in service.consumers.values()
         if not consumer.built_in
         for handler in consumer.handlers.values()
+        if consumer.saga is None or handler.event.type in consumer.saga.messages
     ]
     for event in events:
         check_upcasters(event)

@@ -13,7 +13,7 @@ from bothends.admin.console import Console, Database
 from bothends.admin.status_types import ConsumerStatus
 from bothends.service import Consumer
 
-__all__ = ["Problem", "StatusHooks"]
+__all__ = ["JoinedHooks", "Problem", "StatusHooks"]
 
 
 class Problem(NamedTuple):
@@ -48,3 +48,27 @@ class StatusHooks:
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
         """Returns, by metric, the gauges for what ``add_numbers`` has added."""
         return {}
+
+
+class JoinedHooks(StatusHooks):
+    """Calls the hooks of several features, in their order."""
+
+    def __init__(self, *features: StatusHooks) -> None:
+        self._features = features
+
+    def add_numbers(
+        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
+    ) -> None:
+        for one in self._features:
+            one.add_numbers(consumer, database, declared, has_positions=has_positions)
+
+    def add_troubles(
+        self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
+    ) -> dict[str, str]:
+        return {place: why for one in self._features for place, why in one.add_troubles(console, consumers, outboxes).items()}
+
+    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
+        return [problem for one in self._features for problem in one.problems(consumer)]
+
+    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
+        return {name: value for one in self._features for name, value in one.gauges(consumer).items()}

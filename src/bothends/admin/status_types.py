@@ -281,7 +281,15 @@ class LimitStatus(TypedDict):
     waits: list[LimitWait]
 
 
+class SagaStatus(TypedDict):
+    """The instances that a message can still change, and by their trouble those that need a person. Counts stop at 10,000."""
+
+    open: int
+    stuck: dict[str, int]
+
+
 class OptionalFields(TypedDict, total=False):
+    saga: SagaStatus
     job: JobStatus
     lag_shares: int
     uncounted: bool

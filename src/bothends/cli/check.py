@@ -16,11 +16,10 @@ from bothends.cli import output
 from bothends.cli.options import AppArgument, AppOption, Json
 
 if TYPE_CHECKING:
-    from bothends.explorer.cases import Case
     from bothends.explorer.findings.reports import Report
     from bothends.explorer.functions.plain_caller import Caller
 
-__all__ = ["check"]
+__all__ = ["check", "exit_status"]
 
 BUDGET = 2_000
 COULD_NOT_CHECK = 3
@@ -143,7 +142,7 @@ def check(
     if named is not None and baseline is None and not json and any(finding.harms for finding in reports[0].findings):
         output.say("If a harm is intended, see --repeat-is-new, or accept it: --baseline FILE --accept 'HARM: REASON'")
     _write(name, reports, junit, html, json)
-    raise typer.Exit(_exit_status(reports))
+    raise typer.Exit(exit_status(reports))
 
 
 def _owns_process() -> bool:
@@ -158,7 +157,7 @@ def _progress_stream(json: bool) -> TextIO:
     return io.StringIO() if json and not sys.stderr.isatty() else sys.stderr
 
 
-def _exit_status(reports: Sequence[Report]) -> int:
+def exit_status(reports: Sequence[Report]) -> int:
     if any(report.findings for report in reports):
         return 1
     return 0 if all(reports) else COULD_NOT_CHECK
@@ -168,9 +167,14 @@ def _of_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[
     from bothends.app import load
     from bothends.explorer.check_targets import cases_of
     from bothends.explorer.check_targets import check as explored
+    from bothends.explorer.sagas import check_samples
 
     services = load(name).services
-    return [partial(next, explored(name, services, [one], **options)) for one in _chosen(cases_of(name, services), names)]
+    checks: list[tuple[str, Callable[[], Report]]] = [
+        (one.name, partial(next, explored(name, services, [one], **options))) for one in cases_of(name, services)
+    ]
+    sagas = [one.saga for service in services for one in service.consumers.values() if one.saga is not None]
+    return _chosen(checks + [(saga.name, partial(check_samples, saga)) for saga in sagas], names)
 
 
 def _of_function(
@@ -190,12 +194,12 @@ class _Nowhere(io.BytesIO):
         """Stays open, since the code may have kept it."""
 
 
-def _chosen(found: Sequence[Case], names: Sequence[str]) -> list[Case]:
-    """Returns the named cases, or all."""
-    there = {case.name: case for case in found}
+def _chosen(found: Sequence[tuple[str, Callable[[], Report]]], names: Sequence[str]) -> list[Callable[[], Report]]:
+    """Returns the checks of the named cases and sagas, or all."""
+    there = dict(found)
     if unknown := [name for name in names if name not in there]:
         raise output.WrongUse(f"there is no case {unknown[0]!r}; there is {', '.join(there)}")
-    return [case for case in found if not names or case.name in names]
+    return [one for name, one in found if not names or name in names]
 
 
 def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path | None, json: bool) -> None:

@@ -48,6 +48,7 @@ _GROUPS = {
     "dead": "Dead letters: messages that were given up.",
     "keys": "Keys that wait: retrying, or held behind a dead letter.",
     "scheduled": "Timers and delayed events: list, cancel, run now.",
+    "sagas": "The instances of sagas: list, show, abort, resolve, check.",
     "limits": "Limits on how often and how many at once handlers run.",
     "missing": "Events that were published and never arrived.",
     "outbox": "Published events that the outbox keeps.",

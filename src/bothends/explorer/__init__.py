@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from bothends.explorer.exploration import explore as explore
     from bothends.explorer.findings.reports import Finding as Finding
     from bothends.explorer.findings.reports import Report as Report
+    from bothends.explorer.sagas import explore_saga as explore_saga
     from bothends.testing.http import answering as answering
     from bothends.testing.stand_ins import recorded as recorded
 
@@ -19,10 +20,11 @@ _MODULE_OF = {
     "answering": "testing.http",
     "case": "explorer.cases",
     "explore": "explorer.exploration",
+    "explore_saga": "explorer.sagas",
     "recorded": "testing.stand_ins",
 }
 
-__all__ = ["Finding", "Report", "answering", "case", "explore", "recorded"]
+__all__ = ["Finding", "Report", "answering", "case", "explore", "explore_saga", "recorded"]
 
 
 def __getattr__(name: str) -> Any:

@@ -187,7 +187,7 @@ def cases_of(app: str, services: Sequence[Service]) -> list[Case]:
     """Finds the cases in the module of ``app``, in the modules that its services include, and in ``<app>.cases`` if the app
     is a package.
 
-    Raises ConfigError if there is none.
+    Raises ConfigError if there is none, and no saga either.
     """
     name = app.partition(":")[0]
     modules: list[ModuleType] = [sys.modules[name]]
@@ -196,7 +196,7 @@ def cases_of(app: str, services: Sequence[Service]) -> list[Case]:
         modules.append(importlib.import_module(f"{name}.cases"))
     framework = framework_of(services)
     found = cases_in(modules + (framework.modules() if framework else []))
-    if not found:
+    if not found and not any(one.saga for service in services for one in service.consumers.values()):
         where = "cases.py of an installed app" if framework else f"{name} or in a module of its include"
         raise ConfigError(
             f"{app} has no case to check; write a function that is given a session for the start state and returns the "

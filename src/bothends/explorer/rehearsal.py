@@ -35,7 +35,7 @@ from bothends.testing.guard import Action, Attempt
 from bothends.testing.kernel import seccomp
 from bothends.testing.kernel.guard import KERNEL, read_refusals
 
-__all__ = ["Rehearsal", "RehearsalRefused"]
+__all__ = ["Rehearsal", "RehearsalRefused", "as_reason"]
 
 T = TypeVar("T")
 
@@ -83,17 +83,17 @@ class Rehearsal:
     def with_guard(self, report: Report) -> Report:
         """Returns the report with the guard that was in force, and with what the kernel has refused since it was made."""
         told = {reason.story[-1].text for reason in report.unchecked if reason.story}
-        if late := {one.text: _as_reason(one) for one in KERNEL.take_late() if one.text not in told}:
+        if late := {one.text: as_reason(one) for one in KERNEL.take_late() if one.text not in told}:
             report = replace(report, unchecked=(*report.unchecked, *late.values())[:FINDINGS_MAX], stale=())
         return replace(report, guard="python" if self._failure else "kernel", guard_reason=self._failure)
 
     def report_of_refusals(self, name: str, depth: int, seed: int) -> Report:
-        unchecked = tuple(map(_as_reason, self._attempts))
+        unchecked = tuple(map(as_reason, self._attempts))
         note = "the kernel refused this in a rehearsal, so nothing was explored"
         return Report(name, 0, 0, 0, (), depth, seed, True, (note,), unchecked=unchecked, guard="kernel")
 
 
-def _as_reason(attempt: Attempt) -> Finding:
+def as_reason(attempt: Attempt) -> Finding:
     cause = Cause.REAL_CALL if attempt.action is Action.CALL else Cause.REAL_WRITE
     story = (Line(attempt.consumer, attempt.text, attempt.where),)
     return Finding(cause, attempt.consumer, (), attempt.where, story, (), advice=attempt.advice)

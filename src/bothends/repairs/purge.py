@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 
 from bothends.brokers.contract import Broker
+from bothends.codecs.requests import is_reply_topic
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
 from bothends.repairs.retentions import Retention, record
@@ -127,6 +128,9 @@ def purge(
             )
             dropped = partial(purge_rows.delete_dropped, admin, consumer=row.id)
             _batches(connection, admin, "dropped events", purged, keep_going, dropped)
+            if any(map(is_reply_topic, row.topics)):
+                closed = partial(purge_rows.delete_sagas, admin, consumer=row.id)
+                _batches(connection, admin, "sagas", purged, keep_going, closed)
     _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))

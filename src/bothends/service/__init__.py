@@ -42,6 +42,8 @@ if TYPE_CHECKING:
     from sqlalchemy.orm import Session
 
     from bothends.core.schedule import Schedule
+    from bothends.service.sagas.definition import Definition
+    from bothends.service.sagas.saga import Saga
 
 __all__ = [
     "PUBLISH_RETRY",
@@ -99,7 +101,7 @@ class Consumer:
     commands: list[str] = field(default_factory=list)
     """The types of the commands that it receives."""
     built_in: bool = False
-    """True for the consumer that stores replies. It gets neither the service's middleware nor its sessions."""
+    """True for the consumer that stores replies."""
     fed_by_service: bool = False
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
     bands: tuple[str, ...] = ()
@@ -112,6 +114,14 @@ class Consumer:
     """The limits of all its handlers."""
     on_dead_handlers: dict[str, Handler] = field(default_factory=dict)
     """The functions of ``on_dead``, by event type."""
+    saga: Definition | None = None
+    own_topic: str | None = None
+    """A topic whose messages are all meant for this consumer, so that it must ignore none."""
+
+    @property
+    def is_bare(self) -> bool:
+        """Whether it gets neither the service's middleware nor its sessions."""
+        return self.built_in or self.saga is not None
 
     @property
     def reads_bands(self) -> bool:
@@ -148,6 +158,8 @@ class Consumer:
         """The topics that this consumer reads. Raises ConfigError if an event type has no topic."""
         if self.declared_topics is not None:
             return self.declared_topics
+        if self.saga is not None:
+            return self.saga.topics()
         found: list[str] = []
         for handler in self.handlers.values():
             if handler.event.topic is None:
@@ -235,6 +247,8 @@ class Consumer:
 
     def check_versions(self) -> None:
         """Raises ConfigError if the upcasters of a handled event have a gap, or it does not fit its codec. Workers call it."""
+        if self.saga is not None:
+            self.saga.check()
         for handler in self.handlers.values():
             if not upcasters.reads_older_as_is(handler.event):
                 check_upcasters(handler.event)
@@ -595,6 +609,49 @@ class Service:
         )
         consumer.schedule = schedule
         return consumer.handle(JobRun, effects=effects)
+
+    def saga(
+        self,
+        name: str,
+        *,
+        state: type[E],
+        key: str | Callable[[Any], object],
+        replies: str | None = None,
+        owner: str | None = None,
+        runbook: str | None = None,
+        retry: Retry = Retry(),
+        start: Literal["earliest", "latest"] | datetime = "earliest",
+        aliases: Sequence[str] = (),
+        inbox_keep: timedelta | Literal["forever"] | None = None,
+    ) -> Saga[E]:
+        """Declares a process of several steps, which are undone if it aborts.
+
+        A saga is a consumer with a row for each instance. ``name``, ``owner``, ``runbook``, ``retry``, ``start``, ``aliases``
+        and ``inbox_keep`` are those of ``consumer``.
+
+        Args:
+            state: A dataclass, Struct or pydantic model whose fields have defaults. With ``@event`` it has versions.
+            key: The attribute by which its events name their instance, or a function of the event that returns it.
+            replies: Its own topic for answers and deadlines. By default ``<service>.<name>.replies``. With ``aliases`` it is
+                required, since open steps are answered in the old one.
+
+        Raises:
+            ConfigError: For a state that cannot be stored, for a wrong topic, and as ``consumer`` does.
+        """
+        from bothends.service.sagas.saga import Saga, define
+
+        check_consumer_name(name)
+        if aliases and replies is None:
+            raise ConfigError(f"saga {name}: open steps are answered in its old topic; write replies='SERVICE.OLD.replies'")
+        definition = define(self.name, name, state, key, replies)
+        if definition.replies in (self.replies, *(one.own_topic for one in self.consumers.values())):
+            raise ConfigError(f"saga {name}: {definition.replies} has the answers of others; give it a topic of its own")
+        consumer = self.consumer(
+            name, owner=owner, runbook=runbook, retry=retry, start=start, aliases=aliases, inbox_keep=inbox_keep
+        )
+        consumer.saga = definition
+        consumer.own_topic = definition.replies
+        return Saga(definition, consumer._register)
 
     def problems(self) -> list[str]:
         """Says why the relay and the workers that ``bothends.running`` runs in this process are not ready. For readiness

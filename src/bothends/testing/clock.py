@@ -67,6 +67,11 @@ def clock_forward(store: Store, seconds: float) -> Steps[None]:
     yield store.admin.change("update {s}.inbox set expires = expires - :by where expires is not null", by=float(seconds))
     yield store.admin.change("update {s}.outages set since = since - :by, next_at = next_at - :by", by=float(seconds))
     yield store.admin.change(
+        "update {s}.sagas set started = started - :by, fire_at = fire_at - :by, alarm_at = alarm_at - :by, "
+        "closed = closed - :by",
+        by=float(seconds),
+    )
+    yield store.admin.change(
         "update {s}.limit_counters set slot_at = slot_at - :by, expires = expires - :by", by=float(seconds)
     )
 

@@ -22,7 +22,9 @@ from bothends.handling.transactions.key_retry import KeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
 from bothends.handling.transactions.line_waker import LineWaker, Woken
 from bothends.message import Record
+from bothends.sagas.deadlines import DeadlineFiring
 from bothends.service import Consumer
+from bothends.stores.common.sagas import find_due
 from bothends.stores.inbox_types import Lease
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import StageDatabase
@@ -151,6 +153,17 @@ class Intake:
             self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
         )
         return [KeyRetry(self.plan, lease) for lease in leases]
+
+    def fire_deadlines(self) -> bool:
+        """Fires a saga's due deadlines, once all records are handled. Returns whether any was due."""
+        store = self.database.store
+        if self.consumer.saga is None or not (due := self.database.run(find_due(store.admin, [self.number]))):
+            return False
+        firing = DeadlineFiring(self.consumer, self.number, store, store.outbox)
+        parked = self.database.run(firing.find_parked())
+        while self.database.run(firing.fire_batch(due[self.number], parked)):
+            pass
+        return True
 
     def next_retry_s(self) -> float | None:
         """Returns the seconds until the next retry of this consumer is due, or None if none waits."""

@@ -46,6 +46,7 @@ def _until_still(stage: Stage, delivered: Delivered) -> Generator[Work, None, No
         for intake in stage.intakes:
             moved += yield from _deliver(intake, delivered)
             moved += yield from _retry(intake)
+        moved = moved or [intake.consumer.name for intake in stage.intakes if intake.fire_deadlines()]
         if moved:
             continue
         wait_s = _next_retry_s(stage)
@@ -98,6 +99,7 @@ class _Left(NamedTuple):
 
 def _left(stage: Stage) -> _Left:
     replies = {service.replies for service in stage.services}  # a copy of a request is answered again
+    replies |= {intake.consumer.own_topic for intake in stage.intakes}
     return _Left(
         stage.snapshots(),
         {topic: len(list(records_of(stage.broker, topic))) for topic in stage.topics if topic not in replies},

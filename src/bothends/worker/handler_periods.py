@@ -103,7 +103,8 @@ class HandlerPeriods:
 
     def _list_handled_types(self, topic: str) -> list[str]:
         consumer = self._consumer
-        return [one for one, by in consumer.handlers.items() if consumer.declared_topics is not None or by.event.topic == topic]
+        has_all = consumer.declared_topics is not None or topic == consumer.own_topic
+        return [one for one, by in consumer.handlers.items() if has_all or by.event.topic == topic]
 
     def _had_handler_until_now(self, was: Answered, topic: str, type_: str, had: Container[str]) -> bool:
         """Returns whether the consumer has had a handler for the type up to this start."""

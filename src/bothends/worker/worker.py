@@ -152,7 +152,7 @@ class Worker:
         self._member = member
         self._lease_s = lease_s
         self._exit = exit
-        self._by_message = by_message
+        self.by_message = by_message
         self._adopt = adopt
         self._transaction_s = transaction_s
         self._services = services
@@ -296,7 +296,7 @@ class Worker:
             clock.now,
             random.random,
             watch=clock.watch_for_silence,
-            by_message=self._by_message,
+            by_message=self.by_message,
             former_id_name=None if inherited is None else inherited.id_name(row.group),
             prefix=self._prefix,
             batch_sizer=BatchSizer(self._transaction_s, timed=self._timed),

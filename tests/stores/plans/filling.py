@@ -28,6 +28,9 @@ ROWS = {
         _EVENT | {"seq": "-2000000 + g", "lane": "g % 64", "state": "'behind'"},
         _EVENT | {"seq": "-1000000 + g", "lane": "g % 64", "state": "'unavailable'", "topic": "'deleted'"},
     ],
+    "sagas": [
+        {"consumer": "{full}", "key": "{key}", "id": "'s' || g", "record": "{empty}", "started": "{unix}", "closed": "{unix}"}
+    ],
     "given_ids": [{"id": "'e' || g", "source": "'shop'"}],
     "kept": [
         {"source": "'shop'", "topic": "'other'", "at": "{unix}", "count": "1", "size": "1", "manifest": "g", "pages": "1"}

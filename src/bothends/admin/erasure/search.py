@@ -15,7 +15,7 @@ from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
 from bothends.codecs import erased, manifests
 from bothends.codecs.cloudevents import is_name
-from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
+from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE, is_reply_topic
 from bothends.core.display import shown
 from bothends.core.key_digests import key_digest
 from bothends.core.lanes import LANES, lane
@@ -29,11 +29,12 @@ from bothends.stores.carried_over import carried
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import Recorded, recorded
-from bothends.stores.operations import erased_rows, key_search
+from bothends.stores.operations import erased_rows, key_search, saga_rows
 from bothends.stores.operations.key_search import (
     DigestTable,
     EventRow,
     EventTable,
+    Mention,
     Part,
     ReceivedRow,
     ReceivedTable,
@@ -57,6 +58,7 @@ _SLOT = "a replication slot has it too; let a relay publish it"
 _DEBEZIUM = "Debezium has it; wait until that has confirmed it"
 _RUNNING = "its handler may still store something; wait until it has ended"
 _NO_INBOX = "no inbox row can stop it; let the consumer read it"
+_SAGA = "its saga may have to undo steps; let it close, or run `bothends sagas abort` first"
 _FOREIGN = "its consumer is of another application; name its topic with --topic"
 
 _Belongs = Callable[[Record, str], bool]
@@ -118,6 +120,7 @@ class KeySearch:
         for database in self.databases:
             self._search_received(database, wanted, self.target.has)
             self._search_tasks(database)
+            self._search_sagas(database)
             self._search_digests(database)
         if self._requests:
             self._search_replies()
@@ -312,6 +315,16 @@ class KeySearch:
                 if table != "effects":
                     self._requests.update(part.names)
                 self._check_size()
+
+    def _search_sagas(self, database: Database) -> None:
+        key, topic = self.target
+        for one in self.consumers[database].values():
+            if topic not in (None, *one.topics) or not any(map(is_reply_topic, one.topics)):
+                continue
+            if (row := database.ask(saga_rows.find(database.store.admin, one.id, key))) is not None:
+                self._survey.mentions.append((database, Mention("sagas", (one.id, key))))
+                if not row.record.instance.is_closed:
+                    self._survey.unhandled.append(Unhandled(database.name, "running", topic, row.id, one.name, _SAGA))
 
     def _search_replies(self) -> None:
         """Replies have no key. Those that only tell a caller of the erasure have no content."""

@@ -211,6 +211,21 @@ class Cause(enum.Enum):
         "the code hands work to a thread that the check cannot end and start again with the process",
         "give the check the function that does the thread's work",
     )
+    SAGA_RAISES = ("the saga cannot take a message that can come", "fix the error that the story shows")
+    SAGA_NEVER_ENDS = (
+        "an instance of the saga does not come to its end",
+        "let each path reach `s.finish` or `s.abort` after a bounded number of steps",
+    )
+    SAGA_UNDO = (
+        "a step of the saga is not undone exactly once",
+        "give each `s.send` an `undo=` that names only that step, and `undo=None` if the step may stay",
+    )
+    SAGA_IMPURE = (
+        "the saga depends on more than its state and its message",
+        "leave clocks, random values and other systems to the receiver of a command",
+    )
+    SAGA_INVARIANT = ("the saga can end in a way that its invariant forbids", "handle the order that the story shows")
+    SAGA_UNPROVEN = ("not all states of the saga were visited", "give a sample of each message")
     OTHER = (
         "the disturbed run ends otherwise than the undisturbed one",
         "compare the two endings; the story shows what was done twice or not at all",

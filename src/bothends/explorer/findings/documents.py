@@ -46,6 +46,7 @@ def _report(report: Report) -> dict[str, Any]:
         "could_not_check": [_finding(reason) for reason in report.unchecked],
         "accepted": [_entry(entry) for entry in report.accepted],
         "stale": [_entry(entry) for entry in report.stale],
+        **({} if report.states is None else {"states": report.states}),
     }
 
 

@@ -16,7 +16,16 @@ from bothends.testing.guard import Where
 __all__ = ["UNCHECKED", "Finding", "Report", "as_text", "guard_line", "baseline_lines", "reference_of", "summary", "total"]
 
 UNCHECKED = frozenset(
-    {Cause.FAILS, Cause.NOTHING_RAN, Cause.NO_END, Cause.REAL_CALL, Cause.REAL_WRITE, Cause.TOO_MANY_ROWS, Cause.LASTING_THREAD}
+    {
+        Cause.FAILS,
+        Cause.NOTHING_RAN,
+        Cause.NO_END,
+        Cause.REAL_CALL,
+        Cause.REAL_WRITE,
+        Cause.TOO_MANY_ROWS,
+        Cause.LASTING_THREAD,
+        Cause.SAGA_UNPROVEN,
+    }
 )
 """The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
 
@@ -93,6 +102,8 @@ class Report:
     """What has kept the code from real systems. The kernel sees every library, Python's guard only those that it knows."""
     guard_reason: str = ""
     """Why the kernel's guard was not in force."""
+    states: int | None = None
+    """For a saga, the number of states that were visited."""
 
     @property
     def ok(self) -> bool:
@@ -125,6 +136,8 @@ def summary(report: Report) -> str:
     if report.accepted:
         found += f", {len(report.accepted)} accepted"
     how = f"{report.boundaries} boundaries, {report.runs} runs, depth {report.depth}, seed {report.seed}"
+    if report.states is not None:
+        how = f"a saga: {report.states} states, {report.runs} runs"
     cut = "" if report.complete else "; the budget was used up before everything was tried"
     return f"{report.name}: {found} ({how}){cut}"
 

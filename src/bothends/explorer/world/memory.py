@@ -52,7 +52,7 @@ def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[M
     """Returns the user's modules: those of the handlers, those in ``named``, and others that were imported from the same
     folders. Libraries are left out."""
     names = [*named, *(n for s in services for n in s.include)]
-    names += [h.function.__module__ for s in services for c in s.consumers.values() if not c.built_in for h in _handlers_of(c)]
+    names += [h.function.__module__ for s in services for c in s.consumers.values() if not c.is_bare for h in _handlers_of(c)]
     first = [sys.modules[name] for name in dict.fromkeys(names) if name in sys.modules]
     folders = {str(Path(file).parent) for module in first if (file := getattr(module, "__file__", None))}
     found = dict.fromkeys(first)
@@ -103,7 +103,7 @@ class Memory:
         for service in services:
             waiting.extend((service.name, part) for part in (service.lifespan, *service.middleware) if part is not None)
             for consumer in service.consumers.values():
-                for handler in () if consumer.built_in else _handlers_of(consumer):
+                for handler in () if consumer.is_bare else _handlers_of(consumer):
                     waiting.append((handler.function.__qualname__, handler.function))
         self._walk(waiting)
         self._outside = self._split()

@@ -23,7 +23,7 @@ __all__ = ["check_middleware", "wrap_in_middleware"]
 
 def check_middleware(config: ConsumerConfig) -> None:
     """Raises ConfigError if a middleware is a coroutine function and the handlers are not."""
-    if config.consumer.is_async or config.consumer.built_in:
+    if config.consumer.is_async or config.consumer.is_bare:
         return
     for middleware in config.consumer.service.middleware:
         if gives_coroutines(middleware):
@@ -37,7 +37,7 @@ def wrap_in_middleware(config: ConsumerConfig, handler: Handler) -> Callable[[An
     is_async = config.consumer.is_async
     call: Callable[[Any, Any], Any] = function if handler.takes_context else (lambda event, ctx: function(event))
     call = _make_asynchronous(call) if is_async else _make_synchronous(call)
-    for middleware in () if config.consumer.built_in or handler is EXPIRED else reversed(config.consumer.service.middleware):
+    for middleware in () if config.consumer.is_bare or handler is EXPIRED else reversed(config.consumer.service.middleware):
         call = (_apply_async_middleware if is_async else _apply_middleware)(middleware, call)
     return call
 

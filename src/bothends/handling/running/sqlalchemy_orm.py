@@ -39,7 +39,7 @@ _FLUSHES_MAX = 100
 def check_factory(consumer: Consumer) -> None:
     """Raises ConfigError if the factory does not fit the handlers, or binds sessions to several databases."""
     factory = consumer.service.session_factory
-    if factory is None or consumer.built_in:
+    if factory is None or consumer.is_bare:
         return
     try:
         from sqlalchemy.ext.asyncio import AsyncSession
@@ -171,15 +171,15 @@ def _find_parent_greenlet_frame() -> FrameType | None:
 def orm_kind(consumer: Consumer) -> Hashable:
     """Returns the kind of a consumer's ORM: consumers of one kind can use the same connection, one after the other."""
     service = consumer.service
-    return None if consumer.built_in or (service.orm is None and service.session_factory is None) else service
+    return None if consumer.is_bare or (service.orm is None and service.session_factory is None) else service
 
 
 def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
     """Returns the ORM for one runner of this consumer."""
-    if consumer.service.orm is not None and not consumer.built_in:
+    if consumer.service.orm is not None and not consumer.is_bare:
         return cast("Orm", consumer.service.orm(consumer))
     factory = consumer.service.session_factory
-    if factory is None or consumer.built_in:
+    if factory is None or consumer.is_bare:
         return Orm()
     _register_listeners()
     if not is_async:

@@ -310,6 +310,9 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
             reason="no_handler",
         )
         return Delivery(record, DecodeResult.BROKEN, message, hash=content_hash(message.body), problem=problem)
+    if handler is None and record.origin.topic == consumer.own_topic:
+        problem = Undecodable(f"the answer {message.type!r} is not declared; declare it, then redrive", reason="no_handler")
+        return Delivery(record, DecodeResult.BROKEN, message, hash=content_hash(message.body), problem=problem)
     if handler is None:
         return Delivery(record, DecodeResult.IGNORE, message)
     return Delivery(

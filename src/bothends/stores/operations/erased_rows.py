@@ -16,6 +16,7 @@ from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import KEY, Name
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.kept_events import now_s
+from bothends.stores.operations import saga_rows
 from bothends.stores.operations.key_rows import Queue
 from bothends.stores.operations.key_search import AT_REST, DUE_SOON_S, EventTable, Mention
 from bothends.stores.rows import pack_headers
@@ -180,6 +181,8 @@ def erase_mention(admin: AdminSteps, mention: Mention) -> Steps[None]:
         yield from _erase_scheduled_act(admin, mention.ref[0])
     elif mention.table == "audit":
         yield admin.change("update {s}.audit set target = 'an erased key', reason = '' where id = :id", id=mention.ref[0])
+    elif mention.table == "sagas":
+        yield from saga_rows.delete(admin, *mention.ref)
     elif mention.table == "resent_keys":
         topic, key = mention.ref
         yield admin.change("delete from {s}.resent_keys where topic = :topic and key = :key", topic=topic, key=key)

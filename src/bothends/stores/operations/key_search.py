@@ -140,9 +140,9 @@ class Part:
 
 
 class Mention(NamedTuple):
-    """A row that has the key, and no body."""
+    """A row that has the key, and is no message."""
 
-    table: Literal["runs", "sessions", "resent_keys", "audit"]
+    table: Literal["runs", "sessions", "resent_keys", "audit", "sagas"]
     ref: Ref
 
 

@@ -31,6 +31,7 @@ __all__ = [
     "delete_redrive_jobs",
     "delete_requests",
     "delete_rows_of",
+    "delete_sagas",
     "delete_task_results",
     "delete_trends",
     "inbox_ages",
@@ -56,6 +57,7 @@ _KEYS = {
     "dropped": "consumer, id, source",
     "resent_keys": "consumer, resend, topic, key",
     "outages": "consumer, handler",
+    "sagas": "consumer, key",
 }
 """The tables with rows of consumers, each with its primary key."""
 CONSUMER_TABLES = tuple(_KEYS)
@@ -120,6 +122,11 @@ _DROPPED = _limited(
     "dropped",
     "consumer, id, source",
     "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer) order by at",
+)
+_SAGAS = _limited(
+    "sagas",
+    "consumer, key",
+    "consumer = :consumer and closed < (select purged_until from {s}.consumers where id = :consumer) order by closed",
 )
 _PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < {unix} - :keep_s")
 # Ids grow with time, so it is enough to look at the lowest ones, and no index on the time is needed.
@@ -198,6 +205,11 @@ def delete_expired_inbox_rows(admin: AdminSteps, limit: int) -> Steps[int]:
 def delete_dropped(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int]:
     """Deletes a consumer's records of dropped events, as far as its inbox is purged."""
     return _delete(admin, _DROPPED, limit, consumer=consumer)
+
+
+def delete_sagas(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int]:
+    """Deletes the instances that were closed before the time up to which the inbox is purged."""
+    return _delete(admin, _SAGAS, limit, consumer=consumer)
 
 
 def delete_task_results(admin: AdminSteps, limit: int) -> Steps[int]:

@@ -75,6 +75,7 @@ _EMPTIED = (
     "timers",
     "limit_counters",
     "outages",
+    "sagas",
 )
 
 

@@ -1,0 +1,139 @@
+"""``sagas``: list, show, abort, resolve, check."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Annotated
+
+import typer
+
+from bothends.admin.console import actor, console
+from bothends.cli import output
+from bothends.cli.check import exit_status
+from bothends.cli.dead import Limit
+from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
+from bothends.core.display import amount
+from bothends.repairs.errors import NotThere, Refused
+from bothends.sagas.instances import Instances, chosen
+from bothends.service.sagas.definition import AbortRequested
+
+__all__ = ["app"]
+
+app = typer.Typer(no_args_is_help=True)
+
+Name = Annotated[str, typer.Argument(metavar="SAGA", help="The saga's name.")]
+AnyName = Annotated[str | None, typer.Argument(metavar="[SAGA]", help="The saga's name; default: all.")]
+Key = Annotated[str, typer.Argument(metavar="KEY", help="The instance's key.")]
+
+
+@app.command("list")
+def list_(
+    saga: AnyName = None,
+    stuck: Annotated[bool, typer.Option("--stuck", help="Only those that `health` reports.")] = False,
+    all_: Annotated[bool, typer.Option("--all", help="Also those that are closed.")] = False,
+    limit: Limit = 100,
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
+) -> None:
+    """List the open instances, by key."""
+    with console(app_) as found:
+        lists = [
+            [one.summary(row) for row in islice(one.rows("stuck" if stuck else "all" if all_ else "open"), limit)]
+            for one in chosen(found, saga, service)
+        ]
+    output.note_cut(lists, limit)
+    rows = [row for one in lists for row in one]
+    if json:
+        output.as_json(rows)
+        return
+    columns = ("saga", "key", "status", "waits for", "started at", "due at", "trouble")
+    output.table(columns, [row | {"waits_for": ", ".join(row["waits_for"])} for row in rows], empty="no instances")
+
+
+@app.command()
+def show(saga: Name, key: Key, app_: AppOption = None, json: Json = False) -> None:
+    """Show one instance with its state, steps and timeline."""
+    with console(app_) as found:
+        one = Instances(found, saga).details(key)
+    if json:
+        output.as_json(one)
+        return
+    steps = one.pop("steps")
+    timeline = [entry | {"sent": ", ".join(entry["sent"] + entry["emitted"])} for entry in one.pop("timeline")]
+    output.fields(one | {"waits_for": ", ".join(one["waits_for"])})
+    output.say()
+    output.table(("step", "status", "given up", "trouble", "message id"), steps, empty="no steps")
+    output.say()
+    output.table(("at", "what", "sent", "note"), timeline)
+
+
+@app.command()
+def abort(
+    saga: Name,
+    keys: Annotated[list[str], typer.Argument(metavar="KEY...", help="The instances' keys.")],
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Abort instances, and undo their steps. One that has not started is dropped with its events. Exit 1 if one is refused."""
+    rows: list[dict[str, str | None]] = []
+    with console(app_) as found:
+        instances = Instances(found, saga)
+        if AbortRequested not in instances.definition.handlers:
+            output.note("the saga has no handler for AbortRequested, so no event tells others of the abort")
+        output.ask(f"Abort {amount(len(keys), 'instance')} of {instances.name}?", yes)
+        for key in keys:
+            try:
+                rows.append({"key": key, "status": instances.abort(key, actor(by, reason)), "refused": None})
+            except (NotThere, Refused) as error:
+                rows.append({"key": key, "status": None, "refused": str(error)})
+    if json:
+        output.as_json(rows)
+    else:
+        output.table(("key", "status", "refused"), rows)
+    raise typer.Exit(int(any(row["refused"] for row in rows)))
+
+
+@app.command()
+def resolve(
+    saga: Name,
+    key: Key,
+    step: Annotated[str, typer.Argument(metavar="STEP", help="As `sagas show` names it.")],
+    done: Annotated[bool, typer.Option("--done/--not-done", help="Whether the command has had its effect.")],
+    app_: AppOption = None,
+    by: By = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Say what became of a command that will never be answered. Its step is given up, and undone if it is done."""
+    with console(app_) as found:
+        instances = Instances(found, saga)
+        output.ask(f"Record that {step!r} of {key!r} is {'done' if done else 'not done'}?", yes)
+        status = instances.resolve(key, step, actor(by, reason), is_done=done)
+    if json:
+        output.as_json({"key": key, "status": status})
+    else:
+        output.echo(f"{key} is {status}")
+
+
+@app.command()
+def check(saga: AnyName = None, app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
+    """Search all that this code can make of the open instances. It only reads. Exit 1 where something is found, and 3 where
+    there is no proof."""
+    from bothends.explorer.findings.documents import as_dict
+    from bothends.explorer.sagas import check_rows
+
+    with console(app_) as found, output.progress("instances", None) as bar:
+        name = found.app.name
+        reports = [
+            check_rows(one.definition, one.rows("open"), found.app.redactor, bar) for one in chosen(found, saga, service)
+        ]
+    if json:
+        output.as_json(as_dict(name, reports))
+    else:
+        output.echo("\n".join(map(str, reports)) or "no saga is declared")
+    raise typer.Exit(exit_status(reports))

@@ -1,0 +1,152 @@
+"""Runs the search over a saga's states under the check's guards, and tells its outcome as a report."""
+
+from __future__ import annotations
+
+import traceback
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from itertools import islice
+from typing import Any
+
+from bothends.core.display import amount
+from bothends.core.error_texts import describe_error
+from bothends.core.redaction import Redactor
+from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.reports import Finding, Report
+from bothends.explorer.findings.stories import Line
+from bothends.explorer.rehearsal import Rehearsal, as_reason
+from bothends.sagas.search import Flaw, Outcome, search_from_row, search_from_samples
+from bothends.service.sagas.definition import Definition
+from bothends.service.sagas.machine import Answer, Event
+from bothends.service.sagas.saga import Saga
+from bothends.stores.common.sagas import SagaRow
+from bothends.testing.clients import watched
+from bothends.testing.guard import OutsideGuard, Where, is_users
+from bothends.testing.kernel.guard import KERNEL
+
+__all__ = ["check_rows", "check_samples", "explore_saga"]
+
+_CAUSES = {
+    "raises": Cause.SAGA_RAISES,
+    "never_ends": Cause.SAGA_NEVER_ENDS,
+    "undo": Cause.SAGA_UNDO,
+    "impure": Cause.SAGA_IMPURE,
+    "invariant": Cause.SAGA_INVARIANT,
+}
+_NOT_TRIED = ("other values than those of the samples", "the receivers of its commands", "an undo that fails")
+_VERBS = {"do": "sends", "undo": "sends the undo", "emit": "emits"}
+_ROWS_AT_ONCE = 100
+
+
+def explore_saga(saga: Saga[Any]) -> Report:
+    """Runs the handlers of ``saga`` on its samples, in every order of answers, failures, timeouts and events, as
+    ``bothends check`` does. It needs no server. Raises ConfigError for a wrong declaration."""
+    return check_samples(saga.definition)
+
+
+def check_samples(saga: Definition) -> Report:
+    saga.check()
+    guard = OutsideGuard()
+    with _refusing(guard):
+        outcome = search_from_samples(saga)
+    names = Counter(type(event).__qualname__ for group in saga.samples for event in group.messages)
+    outcome.notes.add(f"samples: {', '.join(f'{count} of {name}' for name, count in names.items()) or 'none'}")
+    if not outcome.flaws and (unused := saga.handlers.keys() - outcome.handled):
+        outcome.notes.add(f"no order has reached: {', '.join(sorted(cls.__qualname__ for cls in unused))}")
+    return _build_report(saga, outcome, [_as_finding(saga, flaw) for flaw in outcome.flaws.values()], guard)
+
+
+def check_rows(saga: Definition, rows: Iterable[SagaRow], redactor: Redactor, advance: Callable[[int], object]) -> Report:
+    """Searches from each stored instance that has started. ``rows`` is read outside of the guard."""
+    saga.check()
+    guard = OutsideGuard()
+    total = Outcome()
+    findings: dict[str, tuple[str, Finding]] = {}
+    counts: Counter[str] = Counter()
+    searched = 0
+    started = (row for row in rows if row.record.instance.stage != "unstarted")
+    while page := list(islice(started, _ROWS_AT_ONCE)):
+        with _refusing(guard):
+            outcomes = [search_from_row(saga, row) for row in page]
+        for row, outcome in zip(page, outcomes, strict=True):
+            total.states += outcome.states
+            total.moves += outcome.moves
+            total.gaps |= outcome.gaps
+            total.notes |= outcome.notes
+            total.is_complete &= outcome.is_complete
+            counts.update(outcome.flaws.keys())
+            for text, flaw in outcome.flaws.items():
+                if text not in findings:
+                    findings[text] = row.key, _as_finding(saga, flaw, shows_content=not redactor)
+        searched += len(page)
+        advance(len(page))
+    total.notes.add(f"searched from {amount(searched, 'open instance')}")
+    counted = [
+        replace(one, ending=(*one.ending, f"this can happen to {amount(counts[text], 'open instance')}, such as {key!r}"))
+        for text, (key, one) in findings.items()
+    ]
+    return _build_report(saga, total, counted, guard)
+
+
+@contextmanager
+def _refusing(guard: OutsideGuard) -> Iterator[None]:
+    with watched(guard), KERNEL.beneath(guard), guard.up():
+        guard.begin()
+        try:
+            yield
+        finally:
+            guard.end()
+
+
+def _build_report(saga: Definition, outcome: Outcome, findings: list[Finding], guard: OutsideGuard) -> Report:
+    unchecked = [replace(as_reason(one), advice=Cause.SAGA_IMPURE.remedy) for one in guard.attempts]
+    for gap in sorted(outcome.gaps):
+        what, _, advice = gap.partition("; ")
+        unchecked.append(Finding(Cause.SAGA_UNPROVEN, saga.name, (), None, (), (what,), advice=advice))
+    report = Report(
+        name=saga.name,
+        boundaries=0,
+        runs=outcome.moves,
+        failed=len(findings),
+        findings=tuple(findings),
+        depth=1,
+        seed=0,
+        complete=outcome.is_complete,
+        notes=tuple(sorted(outcome.notes)),
+        not_tried=_NOT_TRIED,
+        unchecked=tuple(unchecked),
+        states=outcome.states,
+    )
+    return Rehearsal(is_wanted=False).with_guard(report)
+
+
+def _as_finding(saga: Definition, flaw: Flaw, *, shows_content: bool = True) -> Finding:
+    ending = [flaw.text]
+    where = None
+    if flaw.error is not None:
+        ending += [describe_error(flaw.error)] if shows_content else []
+        for frame, line in traceback.walk_tb(flaw.error.__traceback__):
+            if is_users(frame.f_code.co_filename):
+                where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
+    return Finding(_CAUSES[flaw.kind], saga.name, (), where, tuple(_tell_story(saga, flaw, shows_content)), tuple(ending))
+
+
+def _tell_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[Line]:
+    for visit in reversed(list(flaw.visit.path())):
+        instance = visit.node.instance
+        if visit.move is None or visit.before is None:
+            if instance.stage != "unstarted":
+                yield Line(saga.name, f"is stored at {instance.phase}")
+            continue
+        text = visit.move.text
+        if shows_content and isinstance(signal := visit.move.signal, Event | Answer):
+            text = text.replace(type(signal.value).__qualname__, f"{signal.value!r:.200}")
+        yield Line("outside", text)
+        if visit.change is not None:
+            acts = [f"{_VERBS[one.role]} {one.message.type}" for one in visit.change.outgoing]
+            if instance.stage not in ("running", visit.before.node.instance.stage):
+                acts.insert(0, "finishes" if instance.stage == "finished" else "aborts")
+            if acts or visit.change.handled:
+                yield Line(saga.name, ", ".join(acts) or "sends nothing")

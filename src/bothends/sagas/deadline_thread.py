@@ -1,0 +1,134 @@
+"""Fires the deadlines of all sagas of a process, each once its consumer has read what the broker had at the due time.
+
+While none is due it sends one statement a second, and asks the broker nothing. It never stops a worker: ``health`` reports
+deadlines that are overdue.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+
+from bothends.brokers.contract import Broker, queues_for
+from bothends.sagas.deadlines import BATCH_MAX, DeadlineFiring
+from bothends.stores.common.sagas import find_due
+from bothends.stores.connection import Connection
+from bothends.stores.steps import run
+from bothends.stores.transactions import in_transaction
+from bothends.stores.troubles import told
+from bothends.telemetry import logs, outages
+from bothends.verification.consumer_progress import ConsumerProgress, LogProgress, QueueProgress
+from bothends.worker.worker import Worker
+
+__all__ = ["DeadlineThread"]
+
+ROUND_S = 1.0
+QUIET_S, BUSY_S = 75.0, 3_600.0
+"""A queue has no end to read up to. A deadline there waits for so many seconds in which the worker has kept up, which outlasts
+any broker's lease on a message, or for so many in which it has read at all."""
+_BATCHES_MAX = 20
+_REST_FACTOR = 4
+"""It rests at least so many times as long as a round has taken."""
+_REST_MAX_S = 10.0
+_CLOSE_S = 2.0
+_log = logs.get("worker")
+
+
+class _Watch:
+    """Follows how far the consumer of one saga has read."""
+
+    def __init__(self, worker: Worker, group: str, broker: Broker) -> None:
+        self._worker = worker
+        self._group = group
+        self._idle_count = worker.idle_loop_count
+        topics = worker.consumer.topics
+        self._measures: list[ConsumerProgress]
+        if (queues := queues_for(broker, topics[0])) is None:
+            self._measures = [LogProgress(broker, group, topics, 0.0)]
+        else:
+            self._measures = [
+                QueueProgress(queues, group, topics, lambda _: self._was_idle() and self._is_reading(), QUIET_S),
+                QueueProgress(queues, group, topics, lambda _: self._is_reading(), BUSY_S),
+            ]
+
+    def read_until_s(self, now_s: float) -> float:
+        """Returns the database's time whose messages have all been read. Raises PublishError."""
+        return max(one.caught_up_to(int(now_s * 1000), time.monotonic()) for one in self._measures) / 1000
+
+    def _was_idle(self) -> bool:
+        before, self._idle_count = self._idle_count, self._worker.idle_loop_count
+        return before != self._idle_count
+
+    def _is_reading(self) -> bool:
+        with self._worker.in_flight_lock as in_flight:
+            is_reading = in_flight.is_reading()
+        return is_reading and outages.lasting([self._worker.group, self._group], 0.0) is None
+
+
+class DeadlineThread:
+    """Serves ``workers``, which must have the same host and broker, and be added before ``run``. ``open_broker`` returns a
+    client of its own, which this closes; without it the workers' client is used."""
+
+    def __init__(self, open_broker: Callable[[], Broker] | None) -> None:
+        self.workers: list[Worker] = []
+        self._open_broker = open_broker
+        self._own_broker: Broker | None = None
+        self._watches: dict[int, _Watch] = {}
+        self._warn_at = 0.0
+
+    def run(self, stop: threading.Event, ready: threading.Event) -> None:
+        """Works on another thread, so that a silent broker does not delay a stop."""
+        ready.set()
+        thread = threading.Thread(target=self._run_loop, args=(stop,), name="bothends-deadlines", daemon=True)
+        thread.start()
+        stop.wait()
+        thread.join(_CLOSE_S)
+
+    def _run_loop(self, stop: threading.Event) -> None:
+        rest_s = ROUND_S
+        while not stop.wait(rest_s):
+            began = time.monotonic()
+            with self._log_failure(), closing(self.workers[0].host.connect(name="bothends deadlines")) as connection:
+                self._do_round(connection)
+            rest_s = min(max(ROUND_S, _REST_FACTOR * (time.monotonic() - began)), _REST_MAX_S)
+        if self._own_broker is not None:
+            self._own_broker.close()
+
+    def _do_round(self, connection: Connection) -> None:
+        joined = {found.row.id: (one, found.row.group) for one in self.workers if (found := one.active_registration)}
+        due = run(find_due(self.workers[0].store.admin, list(joined)), connection) if joined else {}
+        self._watches = {number: watch for number, watch in self._watches.items() if number in due}
+        for number, now_s in due.items():
+            worker, group = joined[number]
+            with self._log_failure():
+                if number not in self._watches:
+                    self._watches[number] = _Watch(worker, group, self._get_broker(worker))
+                if until_s := self._watches[number].read_until_s(now_s):
+                    _fire(worker, number, until_s, connection)
+
+    def _get_broker(self, worker: Worker) -> Broker:
+        if self._open_broker is None:
+            return worker.broker
+        self._own_broker = self._own_broker or self._open_broker()
+        return self._own_broker.grouped(worker.store)
+
+    @contextmanager
+    def _log_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            if time.monotonic() >= self._warn_at:
+                self._warn_at = time.monotonic() + outages.AGAIN_S
+                _log.warning("saga_deadlines_wait", error=told(error), effect="they are tried again in a few seconds")
+
+
+def _fire(worker: Worker, number: int, until_s: float, connection: Connection) -> None:
+    store = worker.store
+    firing = DeadlineFiring(worker.consumer, number, store, store.messages if worker.by_message else store.outbox)
+    parked = run(firing.find_parked(), connection)
+    for _ in range(_BATCHES_MAX):
+        if in_transaction(connection, partial(firing.fire_batch, until_s, parked)) < BATCH_MAX:
+            return

@@ -1,0 +1,134 @@
+"""Lists what can happen next to an instance, by the saga's samples."""
+
+from __future__ import annotations
+
+import copy
+import inspect
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from bothends.codecs.requests import Failed
+from bothends.core.sagas import Instance, Packed, Step
+from bothends.errors import ConfigError
+from bothends.events import describe
+from bothends.service.sagas.definition import AbortRequested, Definition
+from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, Answer, Due, Event, Signal
+from bothends.service.sagas.values import pack_value, unpack
+
+__all__ = ["Move", "Moves", "Node"]
+
+_FAILURE = Failed("handler_error", "the receiver's dead letter has the error")
+
+
+class Node(NamedTuple):
+    """One state of the search."""
+
+    instance: Instance
+    samples: frozenset[int]
+    """The numbers of the samples that can still come."""
+    emitted: tuple[Packed, ...] = ()
+
+
+class Move(NamedTuple):
+    text: str
+    signal: Signal
+    sample: int | None = None
+
+    def fresh_signal(self) -> Signal:
+        """Returns the signal with its message as a worker would decode it, since a handler may change it."""
+        signal = self.signal
+        if not isinstance(signal, Event | Answer) or isinstance(signal.value, Failed):
+            return signal
+        declared = describe(type(signal.value))
+        return signal._replace(value=unpack(pack_value(signal.value, declared), declared))
+
+
+class Moves:
+    """Serves the instance ``key``, which has emitted the types ``emitted`` before the search. Raises ConfigError for a sample
+    that the saga could not get."""
+
+    def __init__(self, saga: Definition, key: str, emitted: frozenset[str] = frozenset()) -> None:
+        self._saga = saga
+        self._emitted = emitted
+        self._answers: dict[Packed, list[object]] = {}
+        self._events = [[self._with_key(event, key) for event in group.messages] for group in saga.samples]
+        sampled = {type(event) for group in self._events for event in group}
+        self.missing = {
+            f"{one.cls.__qualname__} has no sample; give one to saga.sample(...)"
+            for one in saga.events
+            if one.cls not in sampled and one.cls in saga.handlers
+        }
+        """Says which messages could not be tried."""
+
+    def _with_key(self, event: object, key: str) -> object:
+        saga = self._saga
+        if type(event) not in [one.cls for one in saga.events]:
+            raise ConfigError(
+                f"saga {saga.name} handles no event {type(event).__qualname__}, of which it has a sample; add a handler, or if "
+                f"it is an answer, give it to saga.sample_answers(...)"
+            )
+        if saga.key_of(event) != key and isinstance(saga.key, str) and saga.key in inspect.signature(type(event)).parameters:
+            return _build(type(event), event, {saga.key: type(getattr(event, saga.key))(key)})
+        return event
+
+    def after(self, node: Node) -> Iterator[Move]:
+        """No handler hears of a step that is given up. So its results are tried only after the end, and in one order."""
+        instance = node.instance
+        if instance.stage != "running":
+            yield from self._settle_one_step(instance)
+            return
+        for step in instance.steps:
+            if step.is_awaited:
+                for answer in self._list_answers(step):
+                    yield Move(f"{step.name} is answered with {type(answer).__qualname__}", Answer(step, answer))
+                yield Move(f"{step.name} fails, and is a dead letter", Answer(step, _FAILURE))
+                if step.due_s is not None:
+                    yield Move(f"{step.name} times out", Due(step.name))
+        for wait in instance.waits:
+            if wait.due_s is not None:
+                yield Move(f"the wait for {' or '.join(wait.types)} times out", Due(wait.name))
+        yield from self.events(node)
+        if AbortRequested in self._saga.handlers:
+            yield Move("an operator asks for an abort", AbortRequested())
+
+    def events(self, node: Node) -> Iterator[Move]:
+        sent = {None, *self._emitted, *(one.type for one in node.emitted), *(step.command.type for step in node.instance.steps)}
+        for number in sorted(node.samples):
+            for event in self._events[number] if self._saga.samples[number].after in sent else ():
+                if type(event) in self._saga.handlers:
+                    yield Move(f"{type(event).__qualname__} comes", Event(event), number)
+
+    def _settle_one_step(self, instance: Instance) -> Iterator[Move]:
+        unsettled = [step for step in instance.steps if step.is_unsettled]
+        step = min(unsettled, key=lambda step: (step.status != "undoing", step.name), default=None)
+        if step is not None and step.status == "undoing":
+            yield Move(f"{step.name} is undone", Answer(step, CARRIED_OUT, is_of_undo=True))
+        elif step is not None:
+            self._saga.step_of(step.command.type)  # else a worker could not read its late answer
+            yield Move(f"{step.name} is never carried out", Answer(step, NOT_CARRIED_OUT))
+            yield Move(f"{step.name} is carried out after all", Answer(step, CARRIED_OUT))
+
+    def _list_answers(self, step: Step) -> list[object]:
+        if step.command not in self._answers:
+            declared = self._saga.step_of(step.command.type)
+            command = unpack(step.command, declared.command)
+            answers = list(self._saga.sample_answers.get(declared.command.cls, lambda _: ())(command))
+            for cls in [cls for cls in declared.done + declared.refused if cls not in map(type, answers)]:
+                try:
+                    answer = _build(cls, command, {})
+                    pack_value(answer, describe(cls))
+                except Exception:  # a validator may raise anything
+                    self.missing.add(
+                        f"{cls.__qualname__} cannot be made from its command's fields; give it to "
+                        f"saga.sample_answers({declared.command.cls.__qualname__}, lambda command: [...])"
+                    )
+                else:
+                    answers.append(answer)
+            self._answers[step.command] = answers
+        return self._answers[step.command]
+
+
+def _build(cls: type[Any], source: object, values: dict[str, object]) -> object:
+    """Makes an object from ``values``, and from the fields of ``source`` that have the same names."""
+    names = [name for name in inspect.signature(cls).parameters if hasattr(source, name)]
+    return cls(**{name: copy.copy(getattr(source, name)) for name in names} | values)

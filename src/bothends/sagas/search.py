@@ -1,0 +1,262 @@
+"""Visits every state that one instance can reach, with its real handlers.
+
+The search is breadth first, so the first story of a flaw is a shortest one. States that neither a handler nor an invariant
+could tell apart are visited once.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Hashable, Iterator
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+from bothends.core.sagas import Instance, Packed
+from bothends.errors import Permanent
+from bothends.events import describe
+from bothends.sagas.endings import EmittedUnknown, SagaEnd
+from bothends.sagas.moves import Move, Moves, Node
+from bothends.service.handlers import name_of
+from bothends.service.sagas.context import Change
+from bothends.service.sagas.definition import AbortRequested, Definition
+from bothends.service.sagas.handler import TIMELINE_MAX
+from bothends.service.sagas.machine import Event, advance
+from bothends.service.sagas.values import unpack, unpack_state
+from bothends.stores.common.sagas import SagaRow
+
+__all__ = ["STATES_MAX", "Flaw", "Outcome", "Visit", "search_from_row", "search_from_samples"]
+
+STATES_MAX = 100_000
+_DEPTH_MAX = 200
+_FLAWS_MAX = 10
+Kind = Literal["raises", "never_ends", "undo", "impure", "invariant"]
+
+
+class Visit(NamedTuple):
+    """A state, with the move that has first led to it."""
+
+    node: Node
+    before: Visit | None = None
+    move: Move | None = None
+    change: Change | None = None
+    view: Hashable = None
+    """All that decides what its handlers do from here on."""
+    depth: int = 0
+
+    def path(self) -> Iterator[Visit]:
+        """Yields this visit and the earlier ones, back to the first."""
+        visit: Visit | None = self
+        while visit is not None:
+            yield visit
+            visit = visit.before
+
+
+class Flaw(NamedTuple):
+    kind: Kind
+    text: str
+    """Has no content of a message, so it is the same for all instances with this flaw."""
+    visit: Visit
+    error: Exception | None = None
+
+
+@dataclass
+class Outcome:
+    states: int = 0
+    moves: int = 0
+    flaws: dict[str, Flaw] = field(default_factory=dict)
+    gaps: set[str] = field(default_factory=set)
+    """Why there is no proof, even without a flaw."""
+    notes: set[str] = field(default_factory=set)
+    is_complete: bool = True
+    endings: set[str] = field(default_factory=set)
+    handled: set[type[Any]] = field(default_factory=set)
+
+
+def search_from_samples(saga: Definition, states_max: int = STATES_MAX) -> Outcome:
+    """Begins with each sample of a start. An early event is handled right after the start, so it needs no order of its own."""
+    outcome = Outcome()
+    starts = [(n, event) for n, group in enumerate(saga.samples) for event in group.messages if type(event) in saga.starts]
+    for cls in saga.starts.keys() - {type(event) for _, event in starts}:
+        outcome.gaps.add(f"{cls.__qualname__} has no sample; give one to saga.sample(...)")
+    if not saga.starts:
+        outcome.gaps.add("nothing starts it; register a handler with @saga.starts(TheEvent)")
+    root = Visit(Node(Instance(), frozenset(range(len(saga.samples)))))
+    for number, event in starts:
+        try:
+            search = _Search(saga, saga.key_of(event), outcome, states_max)
+        except Permanent as error:
+            outcome.flaws["key"] = Flaw("raises", "an event names no instance", root, error)
+            break
+        search.try_move(root, Move(f"{type(event).__qualname__} starts it", Event(event), number))
+        search.run()
+    if not (outcome.flaws or outcome.gaps or "finished" in outcome.endings):
+        outcome.flaws["finish"] = Flaw("never_ends", "no order lets it finish: each one aborts", root)
+    return outcome
+
+
+def search_from_row(saga: Definition, row: SagaRow, states_max: int = STATES_MAX) -> Outcome:
+    """Begins with a stored instance. Each event in its timeline uses up a sample, unless the instance expects another."""
+    instance = row.record.instance
+    timeline = row.record.timeline
+    outcome = Outcome()
+    if len(timeline) >= TIMELINE_MAX:
+        outcome.gaps.add("its timeline is cut, so its past is not known")
+        return outcome
+    received = Counter(entry.what for entry in timeline if entry.what not in instance.awaited)
+    samples = set()
+    for number, group in enumerate(saga.samples):
+        if types := [name for event in group.messages if received[name := describe(type(event)).type]]:
+            received[types[0]] -= 1
+        else:
+            samples.add(number)
+    search = _Search(saga, row.key, outcome, states_max, frozenset(name for entry in timeline for name in entry.emitted))
+    search.add(Visit(Node(instance, frozenset(samples))))
+    search.run()
+    return outcome
+
+
+class _Search:
+    def __init__(
+        self, saga: Definition, key: str, outcome: Outcome, states_max: int, emitted: frozenset[str] = frozenset()
+    ) -> None:
+        self._saga = saga
+        self._key = key
+        self._outcome = outcome
+        self._states_max = states_max
+        self._emitted_before = emitted
+        self._moves = Moves(saga, key, emitted)
+        self._seen: set[Hashable] = set()
+        self._queue: deque[Visit] = deque()
+        self._classes: dict[str, type[Any]] = {}
+
+    def run(self) -> None:
+        outcome = self._outcome
+        while self._queue:
+            visit = self._queue.popleft()
+            if outcome.states > self._states_max or visit.depth > _DEPTH_MAX:
+                outcome.is_complete = False
+                outcome.gaps.add(
+                    f"it has more than {self._states_max:,} states, or {_DEPTH_MAX} messages in a row; bound its repeats, "
+                    f"or give fewer and smaller samples"
+                )
+                break
+            try:
+                self._expand(visit)
+            except Exception as error:
+                self._report("raises", f"its stored state or steps cannot be used: {type(error).__name__}", visit, error)
+        outcome.gaps |= self._moves.missing
+
+    def _expand(self, visit: Visit) -> None:
+        if visit.node.instance.is_closed:
+            self._judge_end(visit)
+        elif (why := self._explain_standstill(visit.node)) is not None:
+            self._report("never_ends", why, visit)
+        else:
+            for move in self._moves.after(visit.node):
+                self.try_move(visit, move)
+
+    def try_move(self, visit: Visit, move: Move) -> None:
+        node = visit.node
+        self._outcome.moves += 1
+        try:
+            change = advance(self._saga, self._key, node.instance, move.fresh_signal())
+            again = advance(self._saga, self._key, node.instance, move.fresh_signal()) if change.handled else change
+        except Exception as error:
+            self._report("raises", f"it raises {type(error).__name__} when {move.text}", Visit(node, visit, move), error)
+            return
+        self._outcome.handled.update(change.handled)
+        if isinstance(move.signal, AbortRequested) and change.instance.stage != "aborted":
+            return  # the operator's command is refused
+        self._classes |= change.classes
+        emitted = [*node.emitted, *(one.message for one in change.outgoing if one.role == "emit")]
+        reached = Node(change.instance, node.samples - {move.sample}, tuple(sorted(emitted, key=_order_of)))
+        following = Visit(reached, visit, move, change, _view_of(reached), visit.depth + 1)
+        if again != change:
+            self._report("impure", f"two runs differ when {move.text}", following)
+        elif change.handled and (why := _explain_double_undo(reached)) is not None:
+            self._report("undo", why, following)
+        elif change.instance.stage == "running" and any(one.view == following.view for one in visit.path()):
+            self._report("never_ends", f"it can repeat {change.instance.phase} for ever", following)
+        else:
+            self.add(following)
+
+    def add(self, visit: Visit) -> None:
+        if (identity := _identity_of(visit.node)) not in self._seen:
+            self._seen.add(identity)
+            self._queue.append(visit)
+            self._outcome.states += 1
+
+    def _explain_standstill(self, node: Node) -> str | None:
+        """An event that is not expected may never come, so it rescues no instance."""
+        instance = node.instance
+        if instance.stage != "running" or instance.deadlines() or any(step.is_awaited for step in instance.steps):
+            return None
+        if not instance.waits:
+            return "it has not ended, and waits for nothing"
+        coming = {type(move.signal.value) for move in self._moves.events(node) if isinstance(move.signal, Event)}
+        if self._moves.missing or any(describe(cls).type in instance.awaited for cls in coming):
+            return None
+        return f"it expects {instance.phase}, which has come before, or cannot come now"
+
+    def _judge_end(self, visit: Visit) -> None:
+        saga = self._saga
+        instance = visit.node.instance
+        self._outcome.endings.add(instance.stage)
+        done = [step for step in instance.steps if step.status == "done"]
+        for step in done:
+            if step.is_given_up and not step.may_stay:
+                self._report("undo", f"{step.command.type} is carried out and given up, and has no undo", visit)
+        for invariant in saga.invariants:
+            known = [step.command for step in done if step.command.type in saga.steps]
+            commands = [unpack(one, saga.steps[one.type].command) for one in sorted(known, key=_order_of)]
+            emitted = [unpack(one, describe(self._classes[one.type])) for one in visit.node.emitted]
+            state = unpack_state(instance.state, saga.state)
+            text = f"the invariant {name_of(invariant)} does not hold"
+            try:
+                result = invariant(SagaEnd(self._key, instance.stage, state, commands, emitted, self._emitted_before))
+            except EmittedUnknown:
+                self._outcome.notes.add(f"{name_of(invariant)} was not judged where it reads events of the past")
+            except Exception as error:
+                self._report("invariant", text, visit, error)
+            else:
+                if result is not None and not result:
+                    self._report("invariant", text, visit)
+
+    def _report(self, kind: Kind, text: str, visit: Visit, error: Exception | None = None) -> None:
+        if len(self._outcome.flaws) < _FLAWS_MAX:
+            self._outcome.flaws.setdefault(text, Flaw(kind, text, visit, error))
+
+
+def _order_of(packed: Packed) -> tuple[str, bytes]:
+    return packed.type, packed.body
+
+
+def _view_of(node: Node) -> Hashable:
+    instance = node.instance
+    if instance.stage != "running":
+        return instance.stage, instance.state
+    awaited = sorted((*_order_of(step.command), step.due_s is None) for step in instance.steps if step.is_awaited)
+    return instance.state, tuple(awaited), frozenset((wait.types, wait.due_s is None) for wait in instance.waits), node.samples
+
+
+def _identity_of(node: Node) -> Hashable:
+    """Leaves out the order of steps, why one was given up, and after the end those that have left no effect."""
+    is_running = node.instance.stage == "running"
+    steps = frozenset(
+        (step.name, step.command, step.undo, step.may_stay, step.is_given_up, step.status.replace("failed", "open"))
+        for step in node.instance.steps
+        if is_running or step.status not in ("refused", "undone")
+    )
+    return _view_of(node), steps, node.emitted
+
+
+def _explain_double_undo(node: Node) -> str | None:
+    steps = [step for step in node.instance.steps if step.status != "refused"]
+    for step in steps:
+        if step.undo is None or not step.is_given_up:
+            continue
+        if step.undo in node.emitted or any(step.undo == other.command for other in steps):
+            return f"{step.undo.type} is sent by a handler, and again as the undo of {step.command.type}"
+        if any(other.undo == step.undo for other in steps if other is not step):
+            return f"two steps can be carried out that have the same {step.undo.type} as their undo"
+    return None

@@ -1,0 +1,55 @@
+"""Adds a saga's open and stuck instances to the status, with the findings and gauges that follow."""
+
+from __future__ import annotations
+
+from bothends.admin.console import Database
+from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.status_types import ConsumerStatus
+from bothends.core.command_texts import argument
+from bothends.core.display import amount
+from bothends.service import Consumer
+from bothends.stores.consumers import by_name, recorded
+from bothends.stores.operations import saga_rows
+
+__all__ = ["SagaStatusHooks"]
+
+_TROUBLES = {
+    "undo_failed": ("an undo has failed", "redrive the receiver's dead letter, or undo it by hand and resolve the step"),
+    "outcome_unknown": ("a step's outcome is unknown", "decide on the receiver's dead letter, and redrive it"),
+    "unanswered": ("a command has had no answer for an hour", "see that its receiver has a worker and a relay"),
+    "overdue": ("a deadline is overdue", "see that the saga has a worker and a relay, and no lag, parked or dead message"),
+    "idle": ("the handler has left nothing to wait for", "correct the handler, and abort them"),
+    "unstarted": ("events have waited an hour for the start", "redrive or resend the start, or abort them"),
+}
+
+
+class SagaStatusHooks(StatusHooks):
+    def add_numbers(
+        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
+    ) -> None:
+        """A consumer that has left the code may have been a saga."""
+        if declared is not None and declared.saga is None:
+            return
+        admin = database.store.admin
+        if (row := by_name(database.ask(recorded(admin.table)), consumer["consumer"])) is None:
+            return
+        if (count := database.ask(saga_rows.count_open(admin, row.id))) or declared is not None:
+            consumer["saga"] = {"open": count, "stuck": database.ask(saga_rows.count_troubles(admin, row.id))}
+
+    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
+        if "saga" not in consumer:
+            return []
+        listing = f"`bothends sagas list {argument(consumer['consumer'])} --stuck` names them"
+        found = []
+        for trouble, count in consumer["saga"]["stuck"].items():
+            what, fix = _TROUBLES.get(trouble, (trouble, "look with the newest release"))
+            kind = "saga_overdue" if trouble == "overdue" else "saga_stuck"
+            found.append(Problem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble))
+        return found
+
+    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
+        if "saga" not in consumer:
+            return {}
+        stuck = dict(consumer["saga"]["stuck"])
+        overdue = stuck.pop("overdue", 0)
+        return {"sagas_open": consumer["saga"]["open"], "sagas_overdue": overdue, "sagas_stuck": sum(stuck.values())}

@@ -1,0 +1,159 @@
+"""SagaContext: the second argument of a saga's handler. It collects what the handler decides, and does no I/O."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any, Generic, Literal, NamedTuple
+
+from msgspec.structs import replace
+from typing_extensions import TypeVar
+
+from bothends.codecs.outbox_rows import LIMITS
+from bothends.core.sagas import Instance, Packed, Step, Wait
+from bothends.errors import ConfigError
+from bothends.events import UNSET, describe
+from bothends.service.sagas.definition import Definition, StepFailed, TimedOut
+from bothends.service.sagas.values import pack_outgoing
+
+__all__ = ["Change", "Outgoing", "SagaContext"]
+
+S = TypeVar("S", default=Any)
+STEPS_MAX = 1_000
+
+
+class Outgoing(NamedTuple):
+    role: Literal["do", "undo", "emit"]
+    message: Packed
+    step: str = ""
+
+
+@dataclass(slots=True)
+class Change:
+    """What one message makes of an instance."""
+
+    key: str
+    now_s: float
+    instance: Instance
+    what: str = ""
+    outgoing: list[Outgoing] = field(default_factory=list)
+    note: str = ""
+    handled: list[type[Any]] = field(default_factory=list)
+    """The classes whose handlers have run."""
+    classes: dict[str, type[Any]] = field(default_factory=dict)
+    """The classes of the emitted events, by type."""
+
+    def update(self, **values: Any) -> None:
+        self.instance = replace(self.instance, **values)
+
+    def update_step(self, step: Step, **values: Any) -> None:
+        self.update(steps=tuple(replace(one, **values) if one.name == step.name else one for one in self.instance.steps))
+
+    def abort(self) -> None:
+        self.update(stage="aborted", waits=(), steps=tuple(replace(step, is_given_up=True) for step in self.instance.steps))
+
+
+class SagaContext(Generic[S]):
+    """One instance of a saga, while a handler runs. ``key`` names it, as text. Change ``state``, or set a new one.
+
+    All that the handler decides is committed together with its message, or not at all. Each method raises ConfigError for a
+    wrong use, and InvalidEvent for a message that cannot be carried.
+    """
+
+    key: str
+    state: S
+    __slots__ = ("_change", "_saga", "key", "state")
+
+    def __init__(self, saga: Definition, change: Change, state: S) -> None:
+        self._saga = saga
+        self._change = change
+        self.key = change.key
+        self.state = state
+
+    @property
+    def pending(self) -> frozenset[type[Any]]:
+        """The classes of the commands whose result is still to come, and of the expected events. A join waits until it is
+        empty."""
+        instance = self._change.instance
+        commands = [self._saga.step_of(step.command.type).command for step in instance.steps if step.is_awaited]
+        events = [self._saga.event_of(type) for wait in instance.waits for type in wait.types]
+        return frozenset(one.cls for one in commands + events)
+
+    def send(self, command: object, *, undo: object = UNSET, within: timedelta | None = None) -> None:
+        """Begins a step. Handlers get one result of it: an answer, ``StepFailed`` or ``TimedOut``.
+
+        Args:
+            command: An object of a class that ``Saga.step`` has declared.
+            undo: The command that takes it back. None says that it may stay.
+            within: The time for its answer, above 0 and at most a hundred years. By default there is no deadline.
+        """
+        change = self._require_running("send")
+        packed = pack_outgoing(command, self._saga.service)
+        declared = self._saga.step_of(packed.type)
+        if not declared.done:
+            raise ConfigError(f"the saga could not go on after {packed.type}; name its answer in saga.step(..., done=...)")
+        for result in (*declared.done, *declared.refused, StepFailed):
+            self._saga.handler_of(result)
+        packed_undo = None if undo is None or undo is UNSET else pack_outgoing(undo, self._saga.service)
+        if packed_undo is not None and not describe(type(undo)).command:
+            raise ConfigError(f"undo={type(undo).__qualname__} is an event, which nobody answers; declare it with @command")
+        steps = change.instance.steps
+        if len(steps) >= STEPS_MAX:
+            raise ConfigError(f"an instance has at most {STEPS_MAX} steps; end it, and emit an event that starts another")
+        name = f"{packed.type}#{1 + sum(step.command.type == packed.type for step in steps)}"
+        step = Step(name, packed, packed_undo, may_stay=undo is None, since_s=change.now_s, due_s=self._due_s(within))
+        change.update(steps=(*steps, step))
+        change.outgoing.append(Outgoing("do", packed, name))
+
+    def expect(self, event: type[Any], *others: type[Any], within: timedelta | None = None) -> None:
+        """Waits for the next event of this class. It replaces an earlier ``expect`` of the class, with its deadline.
+
+        Args:
+            event: A class that has a handler, and answers no step.
+            others: Further classes. The first event of any of them ends the wait.
+            within: After this time the saga gets ``TimedOut``. By default it waits for ever.
+        """
+        change = self._require_running("expect")
+        types = tuple(describe(cls).type for cls in (event, *others))
+        for cls in (event, *others):
+            self._saga.handler_of(cls)
+            if self._saga.is_answer(cls):
+                raise ConfigError(f"{cls.__qualname__} answers a step, which waits for it anyway; give within= to send")
+        number = change.instance.waits_made + 1
+        waits = [wait for wait in change.instance.waits if set(types).isdisjoint(wait.types)]
+        change.update(waits=(*waits, Wait(f"wait {number}", types, self._due_s(within))), waits_made=number)
+
+    def emit(self, *events: object) -> None:
+        """Publishes ``events``. Nothing waits for them, and nothing takes them back."""
+        for event in events:
+            packed = pack_outgoing(event, self._saga.service)
+            self._change.outgoing.append(Outgoing("emit", packed))
+            self._change.classes[packed.type] = type(event)
+
+    def finish(self, *events: object) -> None:
+        """Ends the instance, whose steps stay done, and publishes ``events``. No command may be pending."""
+        change = self._require_running("finish")
+        if names := [step.name for step in change.instance.steps if step.is_awaited]:
+            raise ConfigError(f"finish() while {names[0]} has no result; finish only if nothing is left in s.pending")
+        self.emit(*events)
+        change.update(stage="finished", waits=())
+
+    def abort(self, *events: object) -> None:
+        """Ends the instance, and publishes ``events`` at once. Then its steps that are done are undone one at a time, the
+        newest first, and so is each one that succeeds later."""
+        change = self._require_running("abort")
+        self.emit(*events)
+        change.abort()
+
+    def _require_running(self, call: str) -> Change:
+        if (stage := self._change.instance.stage) != "running":
+            raise ConfigError(f"{call}() after the instance has {stage}; return from the handler once it has ended it")
+        return self._change
+
+    def _due_s(self, within: object) -> float | None:
+        if within is None:
+            return None
+        if not isinstance(within, timedelta) or not timedelta(0) < within <= LIMITS.delay:
+            raise ConfigError(f"within={within!r:.60} is no duration above 0 and up to 100 years; write timedelta(hours=2)")
+        self._saga.handler_of(TimedOut)
+        return self._change.now_s + within.total_seconds()

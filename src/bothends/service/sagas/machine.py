@@ -1,0 +1,181 @@
+"""Moves an instance by one signal. It is pure, so workers, operators' commands and the search all run this code."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from bothends.codecs.casts import DROPPED
+from bothends.codecs.requests import Failed
+from bothends.core.on_dead import DOUBTFUL_REASONS
+from bothends.core.sagas import Instance, Step
+from bothends.errors import ConfigError, Permanent
+from bothends.events import describe
+from bothends.service.sagas.context import Change, Outgoing, SagaContext
+from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
+from bothends.service.sagas.values import pack_state, pack_value, unpack, unpack_state
+
+__all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "Answer", "Due", "Event", "Signal", "advance"]
+
+EARLY_MAX = 100
+CARRIED_OUT = Failed("no_reply", "it was carried out, and has no answer")
+NOT_CARRIED_OUT = Failed("discarded", "it was not carried out, and never will be")
+_FINAL = (NOT_CARRIED_OUT.reason, "dropped")
+_UNKNOWN = (*DOUBTFUL_REASONS, "transaction_ended", "conflict", "erased")
+"""Reasons of a failure after which the command may have had its effect."""
+
+
+class Event(NamedTuple):
+    value: object
+
+
+class Answer(NamedTuple):
+    """The reply to a step's command, or to its undo. It may be a ``Failed``."""
+
+    step: Step
+    value: object
+    is_of_undo: bool = False
+
+
+class Due(NamedTuple):
+    name: str
+
+
+Signal = Event | Answer | Due | AbortRequested
+
+
+def advance(saga: Definition, key: str, instance: Instance, signal: Signal, now_s: float = 0.0) -> Change:
+    """Raises what a handler raises. A copy of an answer or deadline changes nothing, and leaves no note."""
+    change = Change(key, now_s, instance)
+    match signal:
+        case Event(value):
+            _take_event(saga, change, value)
+            change.what = describe(type(value)).type
+        case Answer(step, value, is_of_undo):
+            said = value.reason if isinstance(value, Failed) else describe(type(value)).type
+            change.what = f"{'undo of ' * is_of_undo}{step.name}: {'done' if said == CARRIED_OUT.reason else said}"
+            (_take_answer_to_undo if is_of_undo else _take_answer)(saga, change, step, value)
+        case Due(name):
+            _time_out(saga, change, name)
+        case AbortRequested():
+            change.what = "abort requested"
+            if AbortRequested in saga.handlers:
+                _tell(saga, change, signal)
+            else:
+                change.abort()
+    _send_next_undo(change)
+    return change
+
+
+def _take_event(saga: Definition, change: Change, event: object) -> None:
+    instance = change.instance
+    declared = describe(type(event))
+    if instance.stage == "unstarted" and declared.cls in saga.starts:
+        change.update(stage="running", early=())
+        _call_handler(saga, change, saga.starts[declared.cls], event)
+        for packed in instance.early:
+            if (early := unpack(packed, saga.event_of(packed.type))) is not DROPPED:
+                _take_event(saga, change, early)
+    elif instance.stage == "unstarted":
+        if len(instance.early) >= EARLY_MAX:
+            raise Permanent(f"{EARLY_MAX} events wait for this instance's start; redrive this one after it", reason="unstarted")
+        change.update(early=(*instance.early, pack_value(event, declared)))
+        change.note = "waits for the start"
+    elif instance.stage != "running":
+        change.note = f"ignored: {declared.type} came after the end"
+    elif declared.cls not in saga.handlers:
+        change.note = "ignored: the instance has started already"
+    else:
+        change.update(waits=tuple(wait for wait in instance.waits if declared.type not in wait.types))
+        _tell(saga, change, event)
+
+
+def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -> None:
+    if step.status == "refused" and _is_carried_out(saga, step.command.type, answer):  # whoever said otherwise was wrong
+        change.update_step(step, status="done", is_given_up=True)
+    if step.status not in ("open", "failed"):
+        return
+    if isinstance(answer, Failed) and answer.reason in _UNKNOWN:
+        change.update_step(step, trouble="outcome_unknown")
+    elif isinstance(answer, Failed):
+        status = "done" if answer.reason == CARRIED_OUT.reason else "refused" if answer.reason in _FINAL else "failed"
+        # Replies have no order, so a failure may be older than the doubt.
+        change.update_step(step, status=status, is_given_up=True, trouble=step.trouble if status == "failed" else None)
+        if step.is_awaited:
+            _tell(saga, change, StepFailed(*_read_command(saga, step), answer.reason, answer.error))
+    else:
+        change.update_step(step, status="done" if _is_carried_out(saga, step.command.type, answer) else "refused", trouble=None)
+        if step.is_awaited:
+            _tell(saga, change, answer)
+
+
+def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: object) -> None:
+    if step.status != "undoing":
+        return
+    assert step.undo is not None
+    if _is_carried_out(saga, step.undo.type, answer):
+        change.update_step(step, status="undone", trouble=None)
+    else:
+        change.update_step(step, trouble="undo_failed")
+
+
+def _is_carried_out(saga: Definition, command: str, answer: object) -> bool:
+    if isinstance(answer, Failed):
+        return answer.reason == CARRIED_OUT.reason
+    declared = saga.step_of(command)
+    if type(answer) not in declared.done + declared.refused:
+        raise ConfigError(
+            f"saga {saga.name}: {command} was answered with {type(answer).__qualname__}; add that to done= or refused= of its "
+            f"saga.step"
+        )
+    return type(answer) in declared.done
+
+
+def _time_out(saga: Definition, change: Change, name: str) -> None:
+    instance = change.instance
+    for step in instance.steps:
+        if step.name == name and step.is_awaited:
+            change.what = f"{name}: timed out"
+            change.update_step(step, is_given_up=True, since_s=change.now_s)
+            _tell(saga, change, TimedOut(*_read_command(saga, step)))
+    for wait in instance.waits:
+        if wait.name == name:
+            change.what = f"{' or '.join(wait.types)}: timed out"
+            change.update(waits=tuple(one for one in instance.waits if one is not wait))
+            _tell(saga, change, TimedOut(saga.event_of(wait.types[0]).cls))
+
+
+def _read_command(saga: Definition, step: Step) -> tuple[type[Any], object]:
+    declared = saga.step_of(step.command.type).command
+    command = unpack(step.command, declared)
+    return declared.cls, None if command is DROPPED else command
+
+
+def _tell(saga: Definition, change: Change, message: object) -> None:
+    _call_handler(saga, change, saga.handler_of(type(message)), message)
+
+
+def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any], object], message: object) -> None:
+    before = change.instance.state
+    context = SagaContext(saga, change, unpack_state(before, saga.state))
+    if (result := handler(message, context)) is not None:
+        if inspect.iscoroutine(result):
+            result.close()
+        raise ConfigError(
+            f"saga {saga.name}: the handler of {type(message).__qualname__} has returned a {type(result).__qualname__}, which "
+            f"would be lost; return nothing, and use s.state, s.send and s.emit"
+        )
+    change.handled.append(type(message))
+    change.update(state=pack_state(context.state, saga.state, before))
+
+
+def _send_next_undo(change: Change) -> None:
+    """Topics have no order among each other, so an undo waits for the answer to the one before."""
+    steps = change.instance.steps
+    owing = [step for step in steps if step.owes_undo]
+    if owing and not any(step.status == "undoing" for step in steps):
+        newest = owing[-1]
+        assert newest.undo is not None
+        change.update_step(newest, status="undoing", since_s=change.now_s)
+        change.outgoing.append(Outgoing("undo", newest.undo, newest.name))

@@ -1,0 +1,66 @@
+"""Packs the messages and the state of an instance, and reads them as today's classes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from bothends.codecs.casts import DROPPED, event_of
+from bothends.codecs.json import encode
+from bothends.codecs.outbox_rows import LIMITS, outbox_row
+from bothends.core.sagas import Packed
+from bothends.errors import InvalidEvent, Transient, Undecodable
+from bothends.events import EventType, describe
+from bothends.message import Message
+
+__all__ = ["pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
+
+_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def pack_outgoing(message: object, service: str) -> Packed:
+    """Checks and encodes a message that will be sent. Raises as ``Outbox.add`` does."""
+    row = outbox_row(message, service, f"{service}.events", derived_id="")
+    describe(type(message))
+    key = None if row.key is None else row.key.decode()
+    return Packed(row.type, row.version, row.body or b"", row.topic, key, tuple(row.headers), row.content_type, row.strict)
+
+
+def pack_value(value: object, declared: EventType) -> Packed:
+    return Packed(declared.type, declared.version, encode(value))
+
+
+def unpack(packed: Packed, declared: EventType) -> Any:
+    """Returns the value after its upcasters, or ``DROPPED``. Raises Undecodable, and Transient if it is of a newer release."""
+    if packed.version > declared.version:
+        raise Transient(
+            f"{packed.type} is stored with version {packed.version}, and this code knows up to {declared.version}; let a "
+            f"worker of the newer release handle it"
+        )
+    return event_of(Message("", "", packed.type, headers=packed.headers, body=packed.body, version=packed.version), declared)
+
+
+def unpack_state(packed: Packed | None, declared: EventType) -> Any:
+    state = declared.cls() if packed is None else unpack(packed, declared)
+    if state is DROPPED:
+        raise Undecodable(f"an upcaster has dropped the state {declared.type}; let it return one", reason="schema")
+    return state
+
+
+def pack_state(state: object, declared: EventType, before: Packed | None) -> Packed:
+    """Retains the stored fields that the class does not know: in a rolling release they are the newer workers'."""
+    if type(state) is not declared.cls:
+        raise InvalidEvent(f"the state is a {type(state).__qualname__}; set it to a {declared.cls.__qualname__}")
+    packed = pack_value(state, declared)
+    if len(packed.body) > LIMITS.event_bytes:
+        raise InvalidEvent(f"the state has {len(packed.body)} bytes, the limit is {LIMITS.event_bytes}; store references in it")
+    if before is None or before.version != packed.version or before.body == packed.body or before.body[:1] != b"{":
+        return packed
+    old = _fields(before.body)
+    new = _fields(packed.body)
+    if old.keys() <= new.keys():
+        return packed
+    known = _fields(encode(unpack_state(before, declared)))  # a class may leave out a field that has its default
+    unknown = {name: value for name, value in old.items() if name not in known and name not in new}
+    return msgspec.structs.replace(packed, body=msgspec.json.encode(new | unknown))

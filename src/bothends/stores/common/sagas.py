@@ -1,0 +1,142 @@
+"""Locks and stores the instances of sagas, and finds those whose deadline is due."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from bothends.core.sagas import Entry, Instance
+from bothends.stores.common.parked_messages import MESSAGE
+from bothends.stores.dialect import SqlTexts
+from bothends.stores.rows import OrderingKey, StoredMessage
+from bothends.stores.steps import Steps
+
+__all__ = [
+    "COLUMNS",
+    "SagaRecord",
+    "SagaRow",
+    "find_due",
+    "lock_by_id",
+    "lock_due",
+    "lock_or_add",
+    "postpone",
+    "read_parked",
+    "row_of",
+    "save",
+]
+
+COLUMNS = "consumer, key, id, record, started, {unix} - started"
+_ROW = "consumer = :consumer and key = :key"
+
+
+class SagaRecord(msgspec.Struct, omit_defaults=True):
+    instance: Instance = Instance()
+    correlation_id: str | None = None
+    timeline: list[Entry] = msgspec.field(default_factory=list)
+
+
+class SagaRow(NamedTuple):
+    consumer: int
+    key: str
+    id: str
+    record: SagaRecord
+    started_s: float
+    age_s: float
+
+
+_decode = msgspec.msgpack.Decoder(SagaRecord).decode
+_NEW = msgspec.msgpack.encode(SagaRecord())
+
+
+def row_of(values: Sequence[Any]) -> SagaRow:
+    """Reads ``COLUMNS``."""
+    consumer, key, id, record, started_s, age_s = values
+    return SagaRow(consumer, bytes(key).decode(), id, _decode(record), float(started_s), float(age_s))
+
+
+def lock_or_add(texts: SqlTexts, consumer: int, key: str, new_id: str) -> Steps[SagaRow]:
+    """Inside. A second transaction waits, also for a new row, and then gets what the first has saved."""
+    found = yield from texts.upsert(
+        "insert into {s}.sagas as g (consumer, key, id, record, started) values (:consumer, :key, :id, :record, {unix})",
+        unique="consumer, key",
+        update="started = g.started",
+        returning=COLUMNS,
+        consumer=consumer,
+        key=key.encode(),
+        id=new_id,
+        record=_NEW,
+    )
+    return row_of(found.rows[0])
+
+
+def lock_by_id(texts: SqlTexts, consumer: int, id: str) -> Steps[SagaRow | None]:
+    """Inside. The statement leaves out the consumer, whose indexes a plan without statistics might prefer."""
+    found = yield texts.sql(f"select {COLUMNS} from {{s}}.sagas where id = :id {{lock}}", id=id)
+    return next((row_of(row) for row in found.rows if row[0] == consumer), None)
+
+
+def save(texts: SqlTexts, row: SagaRow) -> Steps[int]:
+    """Inside, with the row locked. Writes its record and the columns that follow from it. Returns the record's bytes."""
+    instance = row.record.instance
+    alarm = instance.alarm()
+    record = msgspec.msgpack.encode(row.record)
+    yield texts.change(
+        "update {s}.sagas set record = :record, status = :status, phase = :phase, fire_at = :fire_at, alarm_at = :alarm_at, "
+        f"trouble = :trouble, closed = :closed where {_ROW}",
+        consumer=row.consumer,
+        key=row.key.encode(),
+        record=record,
+        status=instance.status,
+        phase=instance.phase,
+        fire_at=next((row.started_s + due_s for due_s, _ in instance.deadlines()), None),
+        alarm_at=None if alarm is None else row.started_s + alarm.at_s,
+        trouble=None if alarm is None else alarm.trouble,
+        closed=row.started_s + row.age_s if instance.is_closed else None,
+    )
+    return len(record)
+
+
+def find_due(texts: SqlTexts, consumers: Sequence[int]) -> Steps[dict[int, float]]:
+    """Alone. Returns those of the consumers that have a due deadline and are not paused, each with the database's time."""
+    found = yield texts.sql(
+        "select id, {unix} from {s}.consumers c where id {any:consumers} and not paused and (select fire_at from {s}.sagas g "
+        "where g.consumer = c.id and fire_at is not null order by fire_at limit 1) <= {unix}",
+        consumers=texts.values(consumers),
+    )
+    return {consumer: float(now_s) for consumer, now_s in found.rows}
+
+
+def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps[list[SagaRow]]:
+    """Inside. Returns the first instances that were due at ``until_s``. Skips those that a transaction has locked."""
+    found = yield texts.sql(
+        f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and fire_at <= :until_s order by fire_at "
+        f"limit {most:d} {{skip}}",
+        consumer=consumer,
+        until_s=until_s,
+    )
+    return [row_of(row) for row in found.rows]
+
+
+def postpone(texts: SqlTexts, row: SagaRow, age_s: float) -> Steps[None]:
+    """Inside, after ``lock_due``. Lets the instance be due again at this age."""
+    yield texts.change(
+        f"update {{s}}.sagas set fire_at = :at where {_ROW}",
+        consumer=row.consumer,
+        key=row.key.encode(),
+        at=row.started_s + age_s,
+    )
+
+
+def read_parked(texts: SqlTexts, consumer: int, after: StoredMessage | None, most: int) -> Steps[list[StoredMessage]]:
+    """Alone. Returns the next page of a consumer's parked messages."""
+    columns = ", ".join("''" if name in ("fingerprint", "history") else name for name in MESSAGE)
+    found = yield texts.sql(
+        f"select {columns} from {{s}}.parked where consumer = :consumer and id >= :id and (id > :id or position > :position) "
+        f"order by id, position limit {most:d}",
+        consumer=consumer,
+        id="" if after is None else after.id,
+        position=-1 if after is None else after.position,
+    )
+    return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in found.rows]

@@ -1,0 +1,60 @@
+"""Reads, counts and deletes the instances of sagas for operators."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from bothends.core.capped_counts import at_least
+from bothends.stores.common.sagas import COLUMNS, SagaRow, row_of
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.queries import COUNT_MAX, counted
+from bothends.stores.steps import Steps
+
+__all__ = ["Selection", "count_open", "count_troubles", "delete", "find", "page"]
+
+Selection = Literal["open", "stuck", "all"]
+_CONDITIONS = {"open": "closed is null", "stuck": "closed is null and alarm_at <= {unix}", "all": "true"}
+
+
+def find(admin: AdminSteps, consumer: int, key: bytes, *, lock: bool = False) -> Steps[SagaRow | None]:
+    found = yield admin.sql(
+        f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and key = :key {'{lock}' * lock}",
+        consumer=consumer,
+        key=key,
+    )
+    return row_of(found.rows[0]) if found.rows else None
+
+
+def page(admin: AdminSteps, consumer: int, selection: Selection, after: str, most: int) -> Steps[list[SagaRow]]:
+    """Returns instances in the order of their keys."""
+    found = yield admin.sql(
+        f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and key > :after and {_CONDITIONS[selection]} "
+        f"order by key limit {most:d}",
+        consumer=consumer,
+        after=after.encode(),
+    )
+    return [row_of(row) for row in found.rows]
+
+
+def count_open(admin: AdminSteps, consumer: int) -> Steps[int]:
+    return counted(admin, "{s}.sagas where consumer = :consumer and closed is null", consumer=consumer)
+
+
+def count_troubles(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
+    """Counts the instances that need a person, by their trouble, up to ``COUNT_MAX`` in all."""
+    found = yield admin.sql(
+        "select trouble, count(*) from (select trouble from {s}.sagas where consumer = :consumer and alarm_at <= {unix} "
+        f"order by alarm_at desc limit {COUNT_MAX}) stuck group by trouble order by trouble",
+        consumer=consumer,
+    )
+    stopped = sum(count for _, count in found.rows) >= COUNT_MAX
+    return {trouble: at_least(count, stopped) for trouble, count in found.rows}
+
+
+def delete(admin: AdminSteps, consumer: int, key: bytes) -> Steps[None]:
+    """Deletes an instance, unless it has started and a message can still change it."""
+    yield admin.change(
+        "delete from {s}.sagas where consumer = :consumer and key = :key and (closed is not null or status = 'unstarted')",
+        consumer=consumer,
+        key=key,
+    )
