@@ -112,7 +112,8 @@ class Moves:
         if step.command not in self._answers:
             declared = self._saga.step_of(step.command.type)
             command = unpack(step.command, declared.command)
-            answers = list(self._saga.sample_answers.get(declared.command.cls, lambda _: ())(command))
+            given = self._saga.sample_answers.get(declared.command.cls)
+            answers = [] if given is None else list(given(command))
             for cls in [cls for cls in declared.done + declared.refused if cls not in map(type, answers)]:
                 try:
                     answer = _build(cls, command, {})

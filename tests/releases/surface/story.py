@@ -18,6 +18,7 @@ from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from unittest import mock
+from unittest.mock import patch
 
 import msgspec
 import psycopg
@@ -84,6 +85,8 @@ def told() -> Surface:
         _limiting(found)
     if found.has("scheduled list"):
         _steering(found)
+    if found.has("sagas list"):
+        _undoing(found)
     if found.has("web"):
         with _dashboard(found) as ask:
             ask("/api/audit", "after repairs")
@@ -311,6 +314,21 @@ def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
         ask("/api/consumer/pause", post={"consumer": "shop.stock"})  # every act answers with the same fields
     with _started("web", "--port", "0") as output:
         found.note("bothends web", _line(output))
+
+
+def _undoing(found: Documents) -> None:
+    from bothends.testing import Harness
+    from tests.sagas import trips
+
+    url = "sqlite:///travel.db"
+    with Harness(trips.travel, database=url) as h:
+        h.connection().execute("begin")
+        trips.travel.outbox.add(h.connection(), trips.Wanted("t"))
+        h.connection().execute("commit")
+        h.settle().advance(timedelta(hours=2))
+    with patch.dict(os.environ, BOTHENDS_APP=trips.__name__, BOTHENDS_DATABASE_URL=url):
+        for line in ("list", "show trips t", "check", "abort trips t", "resolve trips t part.book#1 --done"):
+            found.command(f"sagas {line}")
 
 
 def _steering(found: Documents) -> None:

@@ -1,0 +1,79 @@
+"""The search over a saga's states, and the machine's own promise on which its shortcuts rest."""
+
+import itertools
+
+import pytest
+
+from bothends.codecs.requests import Failed
+from bothends.core.sagas import Instance
+from bothends.explorer import explore_saga
+from bothends.sagas.search import search_from_samples
+from bothends.service.sagas.machine import CARRIED_OUT, Answer, Due, Event, advance
+from tests.sagas.trips import Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
+
+COUNTER = itertools.count()
+MISTAKES = {
+    "no end": ({"booked": lambda e, s: None}, "SAGA_NEVER_ENDS", "waits for nothing"),
+    "no join": ({"booked": lambda e, s: s.finish()}, "SAGA_RAISES", "has no result"),
+    "no undo": ({"start": lambda e, s: s.send(Book("a"))}, "SAGA_UNDO", "has no undo"),
+    "undo by hand": ({"cancelled": lambda e, s: s.abort(Free("a"))}, "SAGA_UNDO", "sent by a handler"),
+    "same undo": ({"samples": [Wanted("t", "aa"), Cancelled("t")]}, "SAGA_UNDO", "the same part.free"),
+    "endless": ({"booked": lambda e, s: s.send(Book("a"), undo=None)}, "SAGA_NEVER_ENDS", "for ever"),
+    "impure": ({"failed": lambda e, s: s.abort(Ended(s.key, str(next(COUNTER))))}, "SAGA_IMPURE", "two runs differ"),
+    "never finishes": ({"booked": lambda e, s: s.abort()}, "SAGA_NEVER_ENDS", "each one aborts"),
+}
+
+
+@pytest.mark.parametrize("name", MISTAKES)
+def test_a_mistake_is_found(name):
+    handlers, cause, said = MISTAKES[name]
+    report = explore_saga(declare(**handlers)[1])
+    assert {one.cause.name for one in report.findings} == {cause}
+    assert said in str(report)
+
+
+def test_a_right_saga_is_proved_and_a_broken_invariant_has_its_shortest_story():
+    saga = declare()[1]
+    saga.invariant(lambda end: len(end.done(Book)) == (2 if end.status == "finished" else 0))
+    assert explore_saga(saga).ok
+    saga.invariant(lambda end: end.emitted(Ended) != [Ended("t", "booked")])
+    [finding] = explore_saga(saga).findings
+    assert [line.text for line in finding.story if line.actor == "outside"][1:] == [
+        "part.book#1 is answered with Booked()",
+        "part.book#2 is answered with Booked()",
+    ]
+
+
+def test_a_missing_sample_a_bound_and_a_write_give_no_proof(tmp_path):
+    report = explore_saga(declare(samples=[Wanted("t")])[1])
+    assert (report.findings, [one.ending for one in report.unchecked]) == ((), [("Cancelled has no sample",)])
+    assert "more than 3 states" in search_from_samples(trips.definition, 3).gaps.pop()
+    report = explore_saga(declare(start=lambda e, s: (tmp_path / "real").write_text("x"))[1])
+    assert ([one.cause.name for one in report.unchecked], list(tmp_path.iterdir())) == (["REAL_WRITE"], [])
+
+
+@pytest.mark.parametrize("second", [Booked(), Full()], ids=["booked", "full"])
+def test_in_every_order_and_with_copies_a_step_is_undone_once_if_it_was_done_and_aborted(second):
+    """Any message that can exist may come at any time, and again. Only equal instances are merged here."""
+    saga = trips.definition
+    first = (advance(saga, "t", Instance(), Event(Wanted("t"))).instance, ())
+    seen = {first}
+    left = [first]
+    ends = set()
+    while left:
+        instance, undos = left.pop()
+        assert len(set(undos)) == len(undos)
+        signals = [Event(Cancelled("t"))]
+        for step, answer in zip(instance.steps, [Booked(), second], strict=True):
+            replies = [answer, Failed("permanent", ""), Failed("outcome_unknown", "")]
+            signals += [Due(step.name), *(Answer(step, reply) for reply in replies)]
+            signals += [Answer(step, reply, True) for reply in (CARRIED_OUT, replies[1]) if step.name in undos]
+        changes = [advance(saga, "t", instance, signal) for signal in signals]
+        reached = {(one.instance, (*undos, *(sent.step for sent in one.outgoing if sent.role == "undo"))) for one in changes}
+        assert instance.is_closed == (reached == {(instance, undos)})
+        if instance.is_closed:
+            ends.add((instance.status, *sorted(undos)))
+        left += reached - seen
+        seen |= reached
+    both = {("finished",), ("aborted", "part.book#1", "part.book#2")}
+    assert ends == (both if second == Booked() else {("aborted", "part.book#1")})

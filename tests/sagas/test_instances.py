@@ -1,0 +1,98 @@
+"""The hard cases of the guide, through the real inbox and outbox."""
+
+from dataclasses import dataclass
+
+from bothends import Permanent, Service, event, upcast
+from bothends.service.sagas.machine import CARRIED_OUT
+from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort, join
+
+
+def test_a_success_after_the_abort_is_undone_and_a_refusal_is_not(world):
+    world.deploy().add(Wanted("t"))
+    world.h.advance(HOUR).settle()
+    assert (world.ended, world.freed) == (["TimedOut"], "")
+    world.answer(Book("b"), Full())
+    world.answer(Book("a"), Booked())
+    world.answer(Book("a"), Booked())
+    assert (world.ended, world.freed) == (["TimedOut"], "a")
+
+
+def test_a_dead_command_undoes_the_others_newest_first(world):
+    def book(command, ctx):
+        if command.part == "c":
+            raise Permanent("no such part")
+        ctx.reply(Booked())
+
+    agency = Service("agency")
+    parts = agency.consumer("parts")
+    parts.handle(Book)(book)
+    parts.handle(Free)(lambda command: None)
+    world.deploy(agency).add(Wanted("t", "abc"))
+    assert (world.ended, world.freed, len(world.h.dead)) == (["StepFailed"], "ba", 1)
+
+
+def test_an_early_event_waits_for_the_start_and_a_second_start_is_ignored(world, caplog):
+    world.deploy().add(Cancelled("t"))
+    assert world.ended == []
+    world.add(Wanted("t", "a"), Wanted("t", "b"))
+    assert (world.ended, world.h.published(Book)) == (["Cancelled"], [Book("a")])
+    assert "saga_event_ignored" in caplog.text
+
+
+def test_a_deadline_waits_for_parked_answers_and_events(world):
+    def after_a_failure(handler):
+        errors = [OSError()]
+
+        def handle(e, s):
+            if errors:
+                raise errors.pop()
+            handler(e, s)
+
+        return handle
+
+    world.deploy(booked=after_a_failure(join), cancelled=after_a_failure(abort)).add(Wanted("t", "a"))
+    world.h.advance(2 * HOUR)
+    world.answer(Book("a"), Booked())
+    world.add(Wanted("u", "b"))
+    world.h.advance(2 * HOUR)
+    world.add(Cancelled("u"))
+    assert world.ended == ["booked", "Cancelled"]
+
+
+def test_an_answer_that_is_not_declared_is_a_dead_letter(world):
+    world.deploy().add(Wanted("t"))
+    world.answer(Book("a"), Ended("t", "unknown"))
+    world.answer(Book("b"), Cancelled("t"))
+    assert [one.reason for one in world.h.dead] == ["no_handler", "handler_error"]
+
+
+def test_an_expected_event_has_a_deadline_and_a_forgotten_reply_is_undone(world):
+    world.deploy(booked=lambda e, s: s.expect(Cancelled, within=3 * HOUR)).add(Wanted("t", "a"), Wanted("u", "b"))
+    world.answer(Book("a"), Booked())
+    world.answer(Book("b"), CARRIED_OUT)
+    world.h.advance(2 * HOUR).settle()
+    assert (world.ended, world.freed) == (["StepFailed"], "b")
+    world.h.advance(HOUR).settle()
+    assert (world.ended, world.freed) == (["StepFailed", "TimedOut"], "ba")
+
+
+def test_a_state_survives_a_worker_that_lacks_its_field_and_is_upcast(world):
+    @dataclass
+    class Without:
+        count: int = 0
+
+    @event("trip")
+    @dataclass
+    class First:
+        email: str = ""
+
+    @event("trip", version=2)
+    @dataclass
+    class Second:
+        name: str = ""
+
+    upcast(First, Second)(lambda old: Second(old.email.partition("@")[0]))
+    world.deploy().add(Wanted("t"))
+    world.deploy(state=Without).answer(Book("a"), Booked())
+    world.deploy(state=Second, booked=lambda e, s: s.finish(Ended(s.key, s.state.name))).answer(Book("b"), Booked())
+    assert world.ended == ["ann"]

@@ -1,0 +1,84 @@
+"""What operators see of sagas, and what they can do."""
+
+from contextlib import closing
+
+import pytest
+
+from bothends.codecs.requests import Failed
+from bothends.stores import open_store
+from tests.cli.conftest import Cli
+from tests.sagas import trips
+from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Free, Wanted, declare
+
+
+@pytest.fixture
+def bothends(world, tmp_path, capsys, monkeypatch):
+    monkeypatch.setenv("BOTHENDS_APP", "tests.sagas.trips")
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", world.url)
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", f"embedded:///{tmp_path}/events.db")
+    monkeypatch.setattr(trips, "travel", declare()[0])
+    cli = Cli(tmp_path, capsys)
+    world.deploy()
+    cli("topics", "create")
+    return cli
+
+
+def troubles(bothends):
+    return {one["key"]: one["trouble"] for one in bothends.json("sagas", "list", "--stuck")}
+
+
+def test_a_failed_undo_and_an_unknown_outcome_are_reported_until_they_are_resolved(world, bothends):
+    world.add(Wanted("t"))
+    world.answer(Book("a"), Booked())
+    assert "undoing" in bothends("sagas", "abort", "trips", "t", "--yes")
+    world.settle()
+    world.answer(Free("a"), Failed("permanent", ""))
+    assert (world.ended, troubles(bothends)) == (["AbortRequested"], {"t": "undo_failed"})
+    assert "in 1 instance an undo has failed" in bothends("health", status=1)
+    assert 'sagas_stuck{consumer="travel.trips"} 1' in bothends("metrics")
+    shown = bothends("sagas", "show", "trips", "t")
+    assert ("undo:part.book#1" in shown, "ann@" in shown) == (True, False)
+    bothends("sagas", "resolve", "trips", "t", "undo:part.book#1", "--done", "--yes")
+    world.answer(Book("b"), Failed("outcome_unknown", ""))
+    assert troubles(bothends) == {"t": "outcome_unknown"}
+    bothends("sagas", "resolve", "trips", "t", "part.book#2", "--not-done", "--yes")
+    assert (bothends.json("sagas", "list"), world.freed) == ([], "a")
+    world.answer(Book("b"), Booked())
+    assert world.freed == "ab"
+
+
+def test_what_waits_too_long_is_reported(world, bothends):
+    world.add(Wanted("t"), Cancelled("u"))
+    assert troubles(bothends) == {}
+    world.h.advance(2 * HOUR)
+    assert troubles(bothends) == {"t": "overdue", "u": "unstarted"}
+    world.h.settle().advance(2 * HOUR)
+    assert [one["status"] for one in bothends.json("sagas", "abort", "trips", "x", "u", "--yes", status=1)] == [None, "dropped"]
+    assert troubles(bothends) == {"t": "unanswered"}
+
+
+def test_new_code_is_checked_from_the_open_instances(world, bothends, monkeypatch):
+    world.add(Wanted("t", "a"), Wanted("u", "b"), Wanted("v", "c"))
+    world.answer(Book("c"), Booked())
+    assert "from 2 open instances" in bothends("sagas", "check")
+    monkeypatch.setattr(trips, "travel", declare(booked=lambda e, s: None)[0])
+    assert "can happen to 2 open instances, such as 't'" in bothends("sagas", "check", status=1)
+    assert bothends.json("check", status=1)["cases"][0]["findings"][0]["cause"] == "saga_never_ends"
+
+
+def test_only_closed_instances_are_erased_and_purged(world, bothends, monkeypatch):
+    world.add(Wanted("t", "a"), Wanted("u", "b"), Wanted("v", "c"))
+    world.answer(Book("b"), Booked())
+    world.answer(Book("c"), Booked())
+    bothends("erase", "--key", "t", "--unhandled", "--yes", status=1)
+    bothends("erase", "--key", "u", "--yes")
+    bothends("purge", "--yes")
+    assert [one["key"] for one in bothends.json("sagas", "list", "--all")] == ["t", "v"]
+    world.h.advance(24_000 * HOUR)
+    store = open_store(world.url)
+    with closing(store.connect()) as connection:
+        for age_s, source in [(8e7, "agency"), (1e6, "travel")]:
+            aging = "update {s}.inbox set changed_at = {ago:age_s} where source = :source"
+            connection.execute(store.admin.change(aging, age_s=age_s, source=source))
+    bothends("purge", "--yes")
+    assert [one["key"] for one in bothends.json("sagas", "list", "--all")] == ["t"]
