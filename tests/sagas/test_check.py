@@ -9,17 +9,24 @@ from bothends.core.sagas import Instance
 from bothends.explorer import explore_saga
 from bothends.sagas.search import search_from_samples
 from bothends.service.sagas.machine import CARRIED_OUT, Answer, Due, Event, advance
-from tests.sagas.trips import Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
+from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
 
 COUNTER = itertools.count()
 MISTAKES = {
     "no end": ({"booked": lambda e, s: None}, "SAGA_NEVER_ENDS", "waits for nothing"),
     "no join": ({"booked": lambda e, s: s.finish()}, "SAGA_RAISES", "has no result"),
-    "no undo": ({"start": lambda e, s: s.send(Book("a"))}, "SAGA_UNDO", "has no undo"),
+    "no undo": ({"start": lambda e, s: s.send(Book("a"))}, "SAGA_RAISES", "argument: 'undo'"),
+    "emitted step": ({"failed": lambda e, s: s.abort(Book("c"))}, "SAGA_RAISES", "is a step"),
+    "no reply": ({"failed": lambda e, s: None if "no_reply" in repr(e) else s.abort()}, "SAGA_NEVER_ENDS", "does not reply"),
     "undo by hand": ({"cancelled": lambda e, s: s.abort(Free("a"))}, "SAGA_UNDO", "sent by a handler"),
     "same undo": ({"samples": [Wanted("t", "aa"), Cancelled("t")]}, "SAGA_UNDO", "the same part.free"),
     "endless": ({"booked": lambda e, s: s.send(Book("a"), undo=None)}, "SAGA_NEVER_ENDS", "for ever"),
     "impure": ({"failed": lambda e, s: s.abort(Ended(s.key, str(next(COUNTER))))}, "SAGA_IMPURE", "two runs differ"),
+    "overtaken": (
+        {"booked": lambda e, s: s.expect(Cancelled, within=HOUR), "cancelled": lambda e, s: None},
+        "SAGA_NEVER_ENDS",
+        "expects trip.cancelled, which has come before",
+    ),
     "never finishes": ({"booked": lambda e, s: s.abort()}, "SAGA_NEVER_ENDS", "each one aborts"),
 }
 
@@ -42,6 +49,13 @@ def test_a_right_saga_is_proved_and_a_broken_invariant_has_its_shortest_story():
         "part.book#1 is answered with Booked()",
         "part.book#2 is answered with Booked()",
     ]
+
+
+def test_an_invariant_meets_each_set_of_undos():
+    saga = declare()[1]
+    met = set()
+    saga.invariant(lambda end: met.add("".join(one.part for one in end.undos(Free))))
+    assert (explore_saga(saga).ok, met) == (True, {"", "a", "b", "ab"})
 
 
 def test_a_missing_sample_a_bound_and_a_write_give_no_proof(tmp_path):
@@ -71,6 +85,7 @@ def test_in_every_order_and_with_copies_a_step_is_undone_once_if_it_was_done_and
         changes = [advance(saga, "t", instance, signal) for signal in signals]
         reached = {(one.instance, (*undos, *(sent.step for sent in one.outgoing if sent.role == "undo"))) for one in changes}
         assert instance.is_closed == (reached == {(instance, undos)})
+        assert instance.is_closed == (instance.alarm() is None)
         if instance.is_closed:
             ends.add((instance.status, *sorted(undos)))
         left += reached - seen

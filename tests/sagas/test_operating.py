@@ -1,6 +1,7 @@
 """What operators see of sagas, and what they can do."""
 
 from contextlib import closing
+from dataclasses import make_dataclass
 
 import pytest
 
@@ -64,6 +65,26 @@ def test_new_code_is_checked_from_the_open_instances(world, bothends, monkeypatc
     monkeypatch.setattr(trips, "travel", declare(booked=lambda e, s: None)[0])
     assert "can happen to 2 open instances, such as 't'" in bothends("sagas", "check", status=1)
     assert bothends.json("check", status=1)["cases"][0]["findings"][0]["cause"] == "saga_never_ends"
+    monkeypatch.setattr(trips, "travel", declare(state=make_dataclass("Renamed", [("mail", str, "")]))[0])
+    assert "lacks the stored email" in bothends("sagas", "check", status=1)
+
+
+def test_the_undo_of_an_open_instance_is_not_erased_under_its_own_key(world, bothends):
+    world.add(Wanted("t"))
+    world.answer(Book("a"), Booked())
+    bothends("sagas", "abort", "trips", "t", "--yes")
+    bothends("erase", "--key", "a", "--unhandled", "--yes", status=1)
+    assert "its saga may have to undo steps" in bothends.out + bothends.err
+    world.settle()
+    assert world.freed == "a"
+
+
+def test_a_row_of_a_newer_format_is_left_alone_and_delays_no_other(world):
+    world.deploy().add(Wanted("t", "a"))
+    world.h.connection().execute(open_store(world.url).admin.write("update {s}.sagas set format = 2"))
+    world.add(Wanted("u", "b"), Cancelled("t"))
+    world.h.advance(HOUR).settle()
+    assert (world.ended, ["newer release" in one.error for one in world.h.dead]) == (["TimedOut"], [True])
 
 
 def test_only_closed_instances_are_erased_and_purged(world, bothends, monkeypatch):

@@ -35,7 +35,7 @@ class Book:
     part: str
 
 
-@command("part.free", receiver="agency")
+@command("part.free", key="part", receiver="agency")
 @dataclass
 class Free:
     part: str

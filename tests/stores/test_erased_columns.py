@@ -27,7 +27,7 @@ ERASED = {
     "requests": "reply",
     "resent_keys": "consumer resend topic key probes newest at",
     "runs": "call",
-    "sagas": "consumer key id record started status phase fire_at alarm_at trouble closed",
+    "sagas": "consumer key id record format started status phase fire_at alarm_at trouble closed",
     "sessions": "call",
     "tasks": "call outcome unique_key",
     "timers": f"{_EVENT} name due_at latest_at moves error strict",

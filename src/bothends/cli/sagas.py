@@ -112,6 +112,7 @@ def resolve(
     """Say what became of a command that will never be answered. Its step is given up, and undone if it is done."""
     with console(app_) as found:
         instances = Instances(found, saga)
+        output.note("this does not stop the command; discard its dead letter first, or it can still have its effect")
         output.ask(f"Record that {step!r} of {key!r} is {'done' if done else 'not done'}?", yes)
         status = instances.resolve(key, step, actor(by, reason), is_done=done)
     if json:

@@ -5,7 +5,8 @@
      ▼   ╲    │ redriven                     whichever of the two came first.
   refused ◀─ failed
 
-These forms are stored as MessagePack, so a new field needs a default. Times are seconds since the instance's first message.
+These forms are stored as MessagePack. A row that has a new field or value needs a higher ``format``, so that workers of earlier
+releases leave it alone. Times are seconds since the instance's first message.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ OVERDUE_S = 300.0
 """Seconds after which a deadline that has not fired is reported."""
 PATIENCE_S = 3_600.0
 """Seconds after which a missing start is reported, or a missing answer that has no deadline."""
-Trouble = Literal["undo_failed", "outcome_unknown", "unanswered", "overdue", "idle", "unstarted"]
+Trouble = Literal["undo_failed", "outcome_unknown", "step_failed", "unanswered", "overdue", "idle", "unstarted"]
 
 
 class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True):
@@ -45,8 +46,6 @@ class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True):
     """The command's type, and its number among those of that type: ``card.charge#1``."""
     command: Packed
     undo: Packed | None = None
-    may_stay: bool = False
-    """Whether the handler has said that it needs no undo."""
     status: Literal["open", "failed", "refused", "done", "undoing", "undone"] = "open"
     is_given_up: bool = False
     since_s: float = 0.0
@@ -131,10 +130,10 @@ class Instance(Struct, frozen=True, omit_defaults=True):
         for step in self.steps:
             if step.trouble is not None:
                 yield Alarm(step.since_s, step.trouble)
-            elif step.status == "undoing":
-                yield Alarm(step.since_s + PATIENCE_S, "unanswered")
             elif step.status == "open":
                 yield Alarm(max(step.since_s, step.due_s or 0.0) + PATIENCE_S, "unanswered")
+            elif step.is_unsettled:
+                yield Alarm(step.since_s + PATIENCE_S, "step_failed" if step.status == "failed" else "unanswered")
 
 
 class Entry(Struct, frozen=True, omit_defaults=True):

@@ -13,6 +13,7 @@ from typing import Any
 from bothends.core.display import amount
 from bothends.core.error_texts import describe_error
 from bothends.core.redaction import Redactor
+from bothends.core.sagas import Packed
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import Line
@@ -35,7 +36,12 @@ _CAUSES = {
     "impure": Cause.SAGA_IMPURE,
     "invariant": Cause.SAGA_INVARIANT,
 }
-_NOT_TRIED = ("other values than those of the samples", "the receivers of its commands", "an undo that fails")
+_NOT_TRIED = (
+    "other values than those of the samples",
+    "other reasons of StepFailed than handler_error and no_reply",
+    "the receivers of its commands",
+    "an undo that fails",
+)
 _VERBS = {"do": "sends", "undo": "sends the undo", "emit": "emits"}
 _ROWS_AT_ONCE = 100
 
@@ -124,6 +130,12 @@ def _build_report(saga: Definition, outcome: Outcome, findings: list[Finding], g
 
 def _as_finding(saga: Definition, flaw: Flaw, *, shows_content: bool = True) -> Finding:
     ending = [flaw.text]
+    instance = flaw.visit.node.instance
+    if flaw.kind == "invariant" and instance.state is not None:
+        done = ", ".join(step.name for step in instance.steps if step.status == "done")
+        ending.append(
+            f"{instance.stage} with {_describe(instance.state, shows_content)}; done and not undone: {done or 'none'}"
+        )
     where = None
     if flaw.error is not None:
         ending += [describe_error(flaw.error)] if shows_content else []
@@ -131,6 +143,10 @@ def _as_finding(saga: Definition, flaw: Flaw, *, shows_content: bool = True) -> 
             if is_users(frame.f_code.co_filename):
                 where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
     return Finding(_CAUSES[flaw.kind], saga.name, (), where, tuple(_tell_story(saga, flaw, shows_content)), tuple(ending))
+
+
+def _describe(packed: Packed, shows_content: bool) -> str:
+    return f"{packed.type} {packed.body.decode(errors='replace'):.200}" if shows_content else packed.type
 
 
 def _tell_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[Line]:
@@ -145,7 +161,10 @@ def _tell_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[L
             text = text.replace(type(signal.value).__qualname__, f"{signal.value!r:.200}")
         yield Line("outside", text)
         if visit.change is not None:
-            acts = [f"{_VERBS[one.role]} {one.message.type}" for one in visit.change.outgoing]
+            acts = [f"{_VERBS[one.role]} {_describe(one.message, shows_content)}" for one in visit.change.outgoing]
+            acts += [
+                f"expects {' or '.join(one.types)}" for one in instance.waits if one not in visit.before.node.instance.waits
+            ]
             if instance.stage not in ("running", visit.before.node.instance.stage):
                 acts.insert(0, "finishes" if instance.stage == "finished" else "aborts")
             if acts or visit.change.handled:

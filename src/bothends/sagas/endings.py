@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from typing import Any, Generic
 
 from typing_extensions import TypeVar
 
+from bothends.core.sagas import Packed
+from bothends.errors import ConfigError
 from bothends.events import describe
+from bothends.sagas.moves import Node
+from bothends.service.sagas.definition import Definition
+from bothends.service.sagas.values import unpack, unpack_state
 
 __all__ = ["EmittedUnknown", "SagaEnd"]
 
@@ -21,28 +26,40 @@ class EmittedUnknown(Exception):
 
 class SagaEnd(Generic[S]):
     """One way in which the instance ``key`` can end, after all late answers and undos. ``status`` is ``finished`` or
-    ``aborted``, and ``state`` is what its last handler has left."""
+    ``aborted``, and ``state`` is what its last handler has left. Its lists are in no particular order."""
 
     key: str
     status: str
     state: S
 
-    def __init__(
-        self, key: str, status: str, state: S, done: Sequence[object], emitted: Sequence[object], unknown: frozenset[str]
-    ) -> None:
+    def __init__(self, saga: Definition, key: str, node: Node, emitted_before: frozenset[str]) -> None:
         self.key = key
-        self.status = status
-        self.state = state
-        self._done = done
-        self._emitted = emitted
-        self._unknown = unknown
+        self.status = node.instance.stage
+        self.state = unpack_state(node.instance.state, saga.state)
+        self.has_shown_undos = False
+        self._saga = saga
+        self._node = node
+        self._emitted_before = emitted_before
 
     def done(self, command: type[M]) -> list[M]:
-        """Returns the commands of the class ``command`` that were carried out and not undone, in no particular order."""
-        return [one for one in self._done if isinstance(one, command)]
+        """Returns the steps of the class ``command`` that were carried out and not undone. Raises ConfigError if it is no
+        step."""
+        if describe(command).type not in self._saga.steps:
+            raise ConfigError(f"{command.__qualname__} is no step, so none is ever done; for an undo, use end.undos(...)")
+        return _select(command, (step.command for step in self._node.instance.steps if step.status == "done"))
+
+    def undos(self, command: type[M]) -> list[M]:
+        """Returns the undos of the class ``command`` that were carried out."""
+        self.has_shown_undos = True
+        return _select(command, (step.undo for step in self._node.instance.steps if step.undo and step.status == "undone"))
 
     def emitted(self, event: type[M]) -> list[M]:
-        """Returns the events of the class ``event`` that the saga has published, in no particular order."""
-        if describe(event).type in self._unknown:
+        """Returns the events of the class ``event`` that the saga has published."""
+        if describe(event).type in self._emitted_before:
             raise EmittedUnknown
-        return [one for one in self._emitted if isinstance(one, event)]
+        return _select(event, self._node.emitted)
+
+
+def _select(cls: type[M], messages: Iterable[Packed]) -> list[M]:
+    declared = describe(cls)
+    return [unpack(one, declared) for one in sorted(messages, key=lambda one: one.body) if one.type == declared.type]

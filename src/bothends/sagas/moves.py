@@ -82,6 +82,7 @@ class Moves:
                 for answer in self._list_answers(step):
                     yield Move(f"{step.name} is answered with {type(answer).__qualname__}", Answer(step, answer))
                 yield Move(f"{step.name} fails, and is a dead letter", Answer(step, _FAILURE))
+                yield Move(f"{step.name} is carried out, and its receiver does not reply", Answer(step, CARRIED_OUT))
                 if step.due_s is not None:
                     yield Move(f"{step.name} times out", Due(step.name))
         for wait in instance.waits:

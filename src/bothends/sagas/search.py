@@ -21,7 +21,7 @@ from bothends.service.sagas.context import Change
 from bothends.service.sagas.definition import AbortRequested, Definition
 from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.service.sagas.machine import Event, advance
-from bothends.service.sagas.values import unpack, unpack_state
+from bothends.service.sagas.values import find_unknown_fields
 from bothends.stores.common.sagas import SagaRow
 
 __all__ = ["STATES_MAX", "Flaw", "Outcome", "Visit", "search_from_row", "search_from_samples"]
@@ -127,7 +127,7 @@ class _Search:
         self._moves = Moves(saga, key, emitted)
         self._seen: set[Hashable] = set()
         self._queue: deque[Visit] = deque()
-        self._classes: dict[str, type[Any]] = {}
+        self._counts_undos = False
 
     def run(self) -> None:
         outcome = self._outcome
@@ -147,7 +147,11 @@ class _Search:
         outcome.gaps |= self._moves.missing
 
     def _expand(self, visit: Visit) -> None:
-        if visit.node.instance.is_closed:
+        instance = visit.node.instance
+        state = instance.state if visit.before is None and instance.stage == "running" else None
+        if state is not None and (unknown := find_unknown_fields(state, self._saga.state)):
+            self._report("raises", f"the state's class lacks the stored {', '.join(unknown)}; write an upcaster", visit)
+        elif instance.is_closed:
             self._judge_end(visit)
         elif (why := self._explain_standstill(visit.node)) is not None:
             self._report("never_ends", why, visit)
@@ -167,7 +171,6 @@ class _Search:
         self._outcome.handled.update(change.handled)
         if isinstance(move.signal, AbortRequested) and change.instance.stage != "aborted":
             return  # the operator's command is refused
-        self._classes |= change.classes
         emitted = [*node.emitted, *(one.message for one in change.outgoing if one.role == "emit")]
         reached = Node(change.instance, node.samples - {move.sample}, tuple(sorted(emitted, key=_order_of)))
         following = Visit(reached, visit, move, change, _view_of(reached), visit.depth + 1)
@@ -175,13 +178,15 @@ class _Search:
             self._report("impure", f"two runs differ when {move.text}", following)
         elif change.handled and (why := _explain_double_undo(reached)) is not None:
             self._report("undo", why, following)
+        elif (missed := self._find_missed_event(following)) is not None:
+            self._report("never_ends", f"it expects {missed}, which has come before", following)
         elif change.instance.stage == "running" and any(one.view == following.view for one in visit.path()):
             self._report("never_ends", f"it can repeat {change.instance.phase} for ever", following)
         else:
             self.add(following)
 
     def add(self, visit: Visit) -> None:
-        if (identity := _identity_of(visit.node)) not in self._seen:
+        if (identity := _identity_of(visit.node, self._counts_undos)) not in self._seen:
             self._seen.add(identity)
             self._queue.append(visit)
             self._outcome.states += 1
@@ -193,27 +198,36 @@ class _Search:
             return None
         if not instance.waits:
             return "it has not ended, and waits for nothing"
-        coming = {type(move.signal.value) for move in self._moves.events(node) if isinstance(move.signal, Event)}
-        if self._moves.missing or any(describe(cls).type in instance.awaited for cls in coming):
+        if self._moves.missing or self._list_coming(node).intersection(instance.awaited):
             return None
         return f"it expects {instance.phase}, which has come before, or cannot come now"
+
+    def _list_coming(self, node: Node) -> set[str]:
+        return {describe(type(move.signal.value)).type for move in self._moves.events(node) if isinstance(move.signal, Event)}
+
+    def _find_missed_event(self, visit: Visit) -> str | None:
+        """Returns the type of an event that has overtaken its ``expect``, and cannot come again. A deadline would hide that."""
+        for wait in visit.node.instance.waits:
+            for one in visit.path():
+                if one.before is None or one.change is None or one.before.node.instance.stage != "running":
+                    break
+                what = one.change.what
+                if what in wait.types:
+                    was_expected = what in one.before.node.instance.awaited or what in one.node.instance.awaited
+                    if not was_expected and what not in self._list_coming(visit.node):
+                        return what
+                    break
+        return None
 
     def _judge_end(self, visit: Visit) -> None:
         saga = self._saga
         instance = visit.node.instance
         self._outcome.endings.add(instance.stage)
-        done = [step for step in instance.steps if step.status == "done"]
-        for step in done:
-            if step.is_given_up and not step.may_stay:
-                self._report("undo", f"{step.command.type} is carried out and given up, and has no undo", visit)
         for invariant in saga.invariants:
-            known = [step.command for step in done if step.command.type in saga.steps]
-            commands = [unpack(one, saga.steps[one.type].command) for one in sorted(known, key=_order_of)]
-            emitted = [unpack(one, describe(self._classes[one.type])) for one in visit.node.emitted]
-            state = unpack_state(instance.state, saga.state)
+            end = SagaEnd(saga, self._key, visit.node, self._emitted_before)
             text = f"the invariant {name_of(invariant)} does not hold"
             try:
-                result = invariant(SagaEnd(self._key, instance.stage, state, commands, emitted, self._emitted_before))
+                result = invariant(end)
             except EmittedUnknown:
                 self._outcome.notes.add(f"{name_of(invariant)} was not judged where it reads events of the past")
             except Exception as error:
@@ -221,6 +235,16 @@ class _Search:
             else:
                 if result is not None and not result:
                     self._report("invariant", text, visit)
+            if end.has_shown_undos and not self._counts_undos:
+                self._restart_with_undos(visit)
+
+    def _restart_with_undos(self, visit: Visit) -> None:
+        """So far a step that was undone has counted as one that was refused. An invariant has just told them apart."""
+        self._counts_undos = True
+        self._outcome.states -= len(self._seen)
+        self._seen.clear()
+        self._queue.clear()
+        self.add([one for one in visit.path() if one.node.instance.stage != "unstarted"][-1])
 
     def _report(self, kind: Kind, text: str, visit: Visit, error: Exception | None = None) -> None:
         if len(self._outcome.flaws) < _FLAWS_MAX:
@@ -239,13 +263,13 @@ def _view_of(node: Node) -> Hashable:
     return instance.state, tuple(awaited), frozenset((wait.types, wait.due_s is None) for wait in instance.waits), node.samples
 
 
-def _identity_of(node: Node) -> Hashable:
+def _identity_of(node: Node, counts_undos: bool) -> Hashable:
     """Leaves out the order of steps, why one was given up, and after the end those that have left no effect."""
     is_running = node.instance.stage == "running"
     steps = frozenset(
-        (step.name, step.command, step.undo, step.may_stay, step.is_given_up, step.status.replace("failed", "open"))
+        (step.name, step.command, step.undo, step.is_given_up, step.status.replace("failed", "open"))
         for step in node.instance.steps
-        if is_running or step.status not in ("refused", "undone")
+        if is_running or step.status not in ("refused", "undone") or (counts_undos and step.status == "undone")
     )
     return _view_of(node), steps, node.emitted
 
@@ -257,6 +281,8 @@ def _explain_double_undo(node: Node) -> str | None:
             continue
         if step.undo in node.emitted or any(step.undo == other.command for other in steps):
             return f"{step.undo.type} is sent by a handler, and again as the undo of {step.command.type}"
-        if any(other.undo == step.undo for other in steps if other is not step):
-            return f"two steps can be carried out that have the same {step.undo.type} as their undo"
+        for other in steps:
+            if other is not step and other.undo == step.undo:
+                names = " and ".join(sorted({step.command.type, other.command.type}))
+                return f"two steps of {names} can be carried out that have the same {step.undo.type} as their undo"
     return None

@@ -161,9 +161,10 @@ class Intake:
             return False
         firing = DeadlineFiring(self.consumer, self.number, store, store.outbox)
         parked = self.database.run(firing.find_parked())
+        has_fired = False
         while self.database.run(firing.fire_batch(due[self.number], parked)):
-            pass
-        return True
+            has_fired = True
+        return has_fired
 
     def next_retry_s(self) -> float | None:
         """Returns the seconds until the next retry of this consumer is due, or None if none waits."""

@@ -18,7 +18,6 @@ from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from unittest import mock
-from unittest.mock import patch
 
 import msgspec
 import psycopg
@@ -326,7 +325,7 @@ def _undoing(found: Documents) -> None:
         trips.travel.outbox.add(h.connection(), trips.Wanted("t"))
         h.connection().execute("commit")
         h.settle().advance(timedelta(hours=2))
-    with patch.dict(os.environ, BOTHENDS_APP=trips.__name__, BOTHENDS_DATABASE_URL=url):
+    with mock.patch.dict(os.environ, BOTHENDS_APP=trips.__name__, BOTHENDS_DATABASE_URL=url):
         for line in ("list", "show trips t", "check", "abort trips t", "resolve trips t part.book#1 --done"):
             found.command(f"sagas {line}")
 

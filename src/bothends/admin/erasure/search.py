@@ -19,6 +19,7 @@ from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE, is_re
 from bothends.core.display import shown
 from bothends.core.key_digests import key_digest
 from bothends.core.lanes import LANES, lane
+from bothends.core.sagas import instance_of
 from bothends.legacy.formats import as_carried
 from bothends.message import Record, RecordPosition
 from bothends.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, outgoing
@@ -120,13 +121,13 @@ class KeySearch:
         for database in self.databases:
             self._search_received(database, wanted, self.target.has)
             self._search_tasks(database)
-            self._search_sagas(database)
             self._search_digests(database)
         if self._requests:
             self._search_replies()
         survey.names = list(self._names)
         for database in self.databases:
             self._search_running(database)
+            self._search_sagas(database)
             self._search_by_name(database)
             mentions = database.ask(key_search.mentions(database.store.admin, *self.target))
             survey.mentions += [(database, mention) for mention in mentions]
@@ -317,14 +318,19 @@ class KeySearch:
                 self._check_size()
 
     def _search_sagas(self, database: Database) -> None:
+        """An open instance needs its commands and their answers, whatever their key and topic."""
         key, topic = self.target
-        for one in self.consumers[database].values():
-            if topic not in (None, *one.topics) or not any(map(is_reply_topic, one.topics)):
-                continue
-            if (row := database.ask(saga_rows.find(database.store.admin, one.id, key))) is not None:
+        admin = database.store.admin
+        sagas = {one.id: one for one in self.consumers[database].values() if any(map(is_reply_topic, one.topics))}
+        ids = {instance_of(id) for _, id in self._requests} if sagas else set()
+        for one in sagas.values():
+            if topic in (None, *one.topics) and (row := database.ask(saga_rows.find(admin, one.id, key))) is not None:
                 self._survey.mentions.append((database, Mention("sagas", (one.id, key))))
-                if not row.record.instance.is_closed:
-                    self._survey.unhandled.append(Unhandled(database.name, "running", topic, row.id, one.name, _SAGA))
+                ids.add(row.id)
+        for some in chunks(sorted(ids)):
+            for number, id in database.ask(saga_rows.find_open(admin, some)):
+                name = sagas[number].name if number in sagas else None
+                self._survey.unhandled.append(Unhandled(database.name, "running", topic, id, name, _SAGA))
 
     def _search_replies(self) -> None:
         """Replies have no key. Those that only tell a caller of the erasure have no content."""

@@ -218,13 +218,16 @@ class Cause(enum.Enum):
     )
     SAGA_UNDO = (
         "a step of the saga is not undone exactly once",
-        "give each `s.send` an `undo=` that names only that step, and `undo=None` if the step may stay",
+        "give each `s.send` an `undo=` that names only that step, and send it in no other way",
     )
     SAGA_IMPURE = (
         "the saga depends on more than its state and its message",
         "leave clocks, random values and other systems to the receiver of a command",
     )
-    SAGA_INVARIANT = ("the saga can end in a way that its invariant forbids", "handle the order that the story shows")
+    SAGA_INVARIANT = (
+        "the saga can end in a way that its invariant forbids",
+        "correct the first line of the story that you did not intend",
+    )
     SAGA_UNPROVEN = ("not all states of the saga were visited", "give a sample of each message")
     OTHER = (
         "the disturbed run ends otherwise than the undisturbed one",

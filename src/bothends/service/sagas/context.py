@@ -12,7 +12,7 @@ from typing_extensions import TypeVar
 from bothends.codecs.outbox_rows import LIMITS
 from bothends.core.sagas import Instance, Packed, Step, Wait
 from bothends.errors import ConfigError
-from bothends.events import UNSET, describe
+from bothends.events import describe
 from bothends.service.sagas.definition import Definition, StepFailed, TimedOut
 from bothends.service.sagas.values import pack_outgoing
 
@@ -40,8 +40,6 @@ class Change:
     note: str = ""
     handled: list[type[Any]] = field(default_factory=list)
     """The classes whose handlers have run."""
-    classes: dict[str, type[Any]] = field(default_factory=dict)
-    """The classes of the emitted events, by type."""
 
     def update(self, **values: Any) -> None:
         self.instance = replace(self.instance, **values)
@@ -79,7 +77,7 @@ class SagaContext(Generic[S]):
         events = [self._saga.event_of(type) for wait in instance.waits for type in wait.types]
         return frozenset(one.cls for one in commands + events)
 
-    def send(self, command: object, *, undo: object = UNSET, within: timedelta | None = None) -> None:
+    def send(self, command: object, *, undo: object, within: timedelta | None = None) -> None:
         """Begins a step. Handlers get one result of it: an answer, ``StepFailed`` or ``TimedOut``.
 
         Args:
@@ -94,14 +92,14 @@ class SagaContext(Generic[S]):
             raise ConfigError(f"the saga could not go on after {packed.type}; name its answer in saga.step(..., done=...)")
         for result in (*declared.done, *declared.refused, StepFailed):
             self._saga.handler_of(result)
-        packed_undo = None if undo is None or undo is UNSET else pack_outgoing(undo, self._saga.service)
+        packed_undo = None if undo is None else pack_outgoing(undo, self._saga.service)
         if packed_undo is not None and not describe(type(undo)).command:
             raise ConfigError(f"undo={type(undo).__qualname__} is an event, which nobody answers; declare it with @command")
         steps = change.instance.steps
         if len(steps) >= STEPS_MAX:
             raise ConfigError(f"an instance has at most {STEPS_MAX} steps; end it, and emit an event that starts another")
         name = f"{packed.type}#{1 + sum(step.command.type == packed.type for step in steps)}"
-        step = Step(name, packed, packed_undo, may_stay=undo is None, since_s=change.now_s, due_s=self._due_s(within))
+        step = Step(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
         change.update(steps=(*steps, step))
         change.outgoing.append(Outgoing("do", packed, name))
 
@@ -127,8 +125,9 @@ class SagaContext(Generic[S]):
         """Publishes ``events``. Nothing waits for them, and nothing takes them back."""
         for event in events:
             packed = pack_outgoing(event, self._saga.service)
+            if packed.type in self._saga.steps:
+                raise ConfigError(f"{packed.type} is a step, and would be neither answered nor undone; give it to s.send")
             self._change.outgoing.append(Outgoing("emit", packed))
-            self._change.classes[packed.type] = type(event)
 
     def finish(self, *events: object) -> None:
         """Ends the instance, whose steps stay done, and publishes ``events``. No command may be pending."""

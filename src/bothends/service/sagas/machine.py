@@ -75,8 +75,12 @@ def _take_event(saga: Definition, change: Change, event: object) -> None:
         change.update(stage="running", early=())
         _call_handler(saga, change, saga.starts[declared.cls], event)
         for packed in instance.early:
-            if (early := unpack(packed, saga.event_of(packed.type))) is not DROPPED:
-                _take_event(saga, change, early)
+            try:
+                if (early := unpack(packed, saga.event_of(packed.type))) is not DROPPED:
+                    _take_event(saga, change, early)
+            except Exception as error:
+                error.add_note(f"it is of {packed.type}, which came before this start; `bothends sagas abort` would drop that")
+                raise
     elif instance.stage == "unstarted":
         if len(instance.early) >= EARLY_MAX:
             raise Permanent(f"{EARLY_MAX} events wait for this instance's start; redrive this one after it", reason="unstarted")

@@ -14,7 +14,7 @@ from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.events import EventType, describe
 from bothends.message import Message
 
-__all__ = ["pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
+__all__ = ["find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -55,12 +55,14 @@ def pack_state(state: object, declared: EventType, before: Packed | None) -> Pac
     packed = pack_value(state, declared)
     if len(packed.body) > LIMITS.event_bytes:
         raise InvalidEvent(f"the state has {len(packed.body)} bytes, the limit is {LIMITS.event_bytes}; store references in it")
-    if before is None or before.version != packed.version or before.body == packed.body or before.body[:1] != b"{":
+    if before is None or before.body == packed.body or not (unknown := find_unknown_fields(before, declared)):
         return packed
-    old = _fields(before.body)
-    new = _fields(packed.body)
-    if old.keys() <= new.keys():
-        return packed
-    known = _fields(encode(unpack_state(before, declared)))  # a class may leave out a field that has its default
-    unknown = {name: value for name, value in old.items() if name not in known and name not in new}
-    return msgspec.structs.replace(packed, body=msgspec.json.encode(new | unknown))
+    return msgspec.structs.replace(packed, body=msgspec.json.encode(unknown | _fields(packed.body)))
+
+
+def find_unknown_fields(state: Packed, declared: EventType) -> dict[str, msgspec.Raw]:
+    """Returns the stored fields that reading loses, unless an upcaster has decided on them."""
+    if state.version != declared.version or state.body[:1] != b"{":
+        return {}
+    known = _fields(encode(unpack_state(state, declared)))
+    return {name: value for name, value in _fields(state.body).items() if name not in known}

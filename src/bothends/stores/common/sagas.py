@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bothends.core.sagas import Entry, Instance
+from bothends.errors import ConfigError
 from bothends.stores.common.parked_messages import MESSAGE
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.rows import OrderingKey, StoredMessage
@@ -27,7 +28,8 @@ __all__ = [
     "save",
 ]
 
-COLUMNS = "consumer, key, id, record, started, {unix} - started"
+COLUMNS = "consumer, key, id, record, format, started, {unix} - started"
+_FORMAT = 1
 _ROW = "consumer = :consumer and key = :key"
 
 
@@ -51,8 +53,10 @@ _NEW = msgspec.msgpack.encode(SagaRecord())
 
 
 def row_of(values: Sequence[Any]) -> SagaRow:
-    """Reads ``COLUMNS``."""
-    consumer, key, id, record, started_s, age_s = values
+    """Reads ``COLUMNS``. Raises ConfigError for a newer format."""
+    consumer, key, id, record, format, started_s, age_s = values
+    if format > _FORMAT:
+        raise ConfigError(f"a newer release of bothends has stored the instance {id}; use that release")
     return SagaRow(consumer, bytes(key).decode(), id, _decode(record), float(started_s), float(age_s))
 
 
@@ -111,8 +115,8 @@ def find_due(texts: SqlTexts, consumers: Sequence[int]) -> Steps[dict[int, float
 def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps[list[SagaRow]]:
     """Inside. Returns the first instances that were due at ``until_s``. Skips those that a transaction has locked."""
     found = yield texts.sql(
-        f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and fire_at <= :until_s order by fire_at "
-        f"limit {most:d} {{skip}}",
+        f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and fire_at <= :until_s and format <= {_FORMAT} "
+        f"order by fire_at limit {most:d} {{skip}}",
         consumer=consumer,
         until_s=until_s,
     )

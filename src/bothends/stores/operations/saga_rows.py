@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal
 
 from bothends.core.capped_counts import at_least
@@ -10,7 +11,7 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, counted
 from bothends.stores.steps import Steps
 
-__all__ = ["Selection", "count_open", "count_troubles", "delete", "find", "page"]
+__all__ = ["Selection", "count_open", "count_troubles", "delete", "find", "find_open", "page"]
 
 Selection = Literal["open", "stuck", "all"]
 _CONDITIONS = {"open": "closed is null", "stuck": "closed is null and alarm_at <= {unix}", "all": "true"}
@@ -23,6 +24,12 @@ def find(admin: AdminSteps, consumer: int, key: bytes, *, lock: bool = False) ->
         key=key,
     )
     return row_of(found.rows[0]) if found.rows else None
+
+
+def find_open(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[int, str]]]:
+    """Returns the consumer and id of those of these instances that are open."""
+    found = yield admin.sql("select consumer, id, closed from {s}.sagas where id {text:ids}", ids=admin.values(ids))
+    return [(consumer, id) for consumer, id, closed in found.rows if closed is None]
 
 
 def page(admin: AdminSteps, consumer: int, selection: Selection, after: str, most: int) -> Steps[list[SagaRow]]:

@@ -4,6 +4,7 @@ create table {s}.sagas (
     key bytea not null,
     id text not null,                        -- begins the ids of its commands, by which their answers find it
     record bytea not null,                   -- MessagePack: state, steps and timeline; its times count from `started`
+    format int not null default 1,           -- of the record; code that knows only lower ones leaves the row alone
     started double precision not null,
     status text not null default 'unstarted',   -- unstarted | running | undoing | finished | aborted
     phase text not null default 'unstarted',    -- the types that it waits for, or its status

@@ -4,6 +4,7 @@ create table bothends_sagas (
     key blob not null,
     id text not null,
     record blob not null,
+    format integer not null default 1,
     started real not null,
     status text not null default 'unstarted',
     phase text not null default 'unstarted',
