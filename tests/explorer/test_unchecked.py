@@ -9,7 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from bothends import Service
-from bothends.cli.check import _exit_status
+from bothends.cli.check import exit_status
 from bothends.explorer import Finding, Report, explore, recorded, runs
 from bothends.explorer.findings.causes import Cause
 from bothends.explorer.findings.documents import as_dict, as_junit
@@ -67,7 +67,7 @@ def mails_and_pages_after_an_error(paid, ctx):
 def test_it_looks_green_nowhere():
     report = explore(served(pages_always), [ONE], start=tables)
     assert (report.findings, [one.cause for one in report.unchecked]) == ((), [Cause.REAL_CALL])
-    assert (report.ok, bool(report), _exit_status([report])) == (False, False, 3)
+    assert (report.ok, bool(report), exit_status([report])) == (False, False, 3)
     told = as_dict("shop", [report])
     assert (told["ok"], told["findings"], told["could_not_check"]) == (False, 0, 1)
     assert told["cases"][0]["could_not_check"][0]["cause"] == "real_call"
@@ -101,7 +101,7 @@ def test_findings_of_other_runs_are_kept_and_decide_the_exit_status():
     report = explore(served(mails_and_pages_after_an_error), [ONE], start=tables)
     assert [one.cause for one in report.findings] == [Cause.CALL_WITHOUT_KEY], str(report)
     assert [one.cause for one in report.unchecked] == [Cause.REAL_CALL]
-    assert _exit_status([report]) == 1
+    assert exit_status([report]) == 1
     assert total("shop", [report]).startswith("shop: 1 finding in 1 case, could not check 1 of 1 case, ")
     assert [one.tag for one in ElementTree.fromstring(as_junit("shop", [report]))[0]] == ["failure", "error"]
 

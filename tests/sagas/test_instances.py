@@ -3,7 +3,10 @@
 from dataclasses import dataclass
 
 from bothends import Permanent, Service, event, upcast
+from bothends.codecs.cloudevents import from_record
+from bothends.ids import derived_id
 from bothends.service.sagas.machine import CARRIED_OUT
+from bothends.testing.relay_driver import records_of
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort, join
 
 
@@ -96,3 +99,20 @@ def test_a_state_survives_a_worker_that_lacks_its_field_and_is_upcast(world):
     world.deploy(state=Without).answer(Book("a"), Booked())
     world.deploy(state=Second, booked=lambda e, s: s.finish(Ended(s.key, s.state.name))).answer(Book("b"), Booked())
     assert world.ended == ["ann"]
+
+
+def test_the_ids_of_commands_do_not_depend_on_early_events(world):
+    world.deploy().add(Cancelled("t"))
+    world.add(Wanted("t", "a"))
+    [start, _] = map(from_record, records_of(world.h.broker, "trips"))
+    [booking] = map(from_record, records_of(world.h.broker, "part.book"))
+    assert booking.id.startswith(derived_id("travel", start.id, "travel.trips", -1))
+    world.answer(Book("a"), Booked())
+    assert world.freed == "a"
+
+
+def test_a_deadline_that_had_no_effect_fires_again(world):
+    world.deploy(failed=lambda e, s: 1 / 0).add(Wanted("t", "a"))
+    assert len(world.h.advance(HOUR).settle().dead) == 1
+    world.deploy().h.advance(HOUR).settle()
+    assert world.ended == ["TimedOut"]

@@ -15,7 +15,7 @@ __all__ = ["Command", "argument", "code_apart", "rewritten", "what_and_fix"]
 
 _VERBS = (
     "--help|check|config|consumers|contracts|dead|doctor|erase|health|keys|limits|metrics|missing|outbox|plan|purge|relay"
-    "|requests|run|running|scheduled|schema|status|topics|trace|web|work"
+    "|requests|run|running|sagas|scheduled|schema|status|topics|trace|web|work"
 )
 """All but `init` and `demo`, which make projects of their own."""
 _PROGRAM = rf"(?:(?:python )?manage\.py )?bothends(?= (?:{_VERBS})(?![\w-]|\.\w))"

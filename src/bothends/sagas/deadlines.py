@@ -21,7 +21,8 @@ BATCH_MAX = 100
 _HELD_S = 5.0
 """Seconds after which an instance with a parked message is looked at again."""
 _AGAIN_S = 600.0
-"""Seconds after which a deadline that had no effect is sent again, with the same id. A broker may have lost it."""
+"""Seconds after which a deadline that had no effect is sent again at first; the wait then doubles. It gets a new id, since the
+last one may have been discarded, or been read before its step after a restore."""
 _ROUNDING_S = 1e-4
 
 
@@ -73,8 +74,9 @@ class DeadlineFiring:
             if row.key in parked.keys or row.id in parked.ids:
                 yield from sagas.postpone(self._texts, row, row.age_s + _HELD_S)
                 continue
-            next_s = row.age_s + _AGAIN_S
-            for due_s, name in row.record.instance.deadlines():
+            deadlines = row.record.instance.deadlines()
+            next_s = row.age_s + max([_AGAIN_S, *(row.age_s - due_s for due_s, _ in deadlines)])
+            for due_s, name in deadlines:
                 if row.started_s + due_s > until_s + _ROUNDING_S:
                     next_s = min(next_s, due_s)
                     break
@@ -84,7 +86,7 @@ class DeadlineFiring:
                         self._consumer.service.source,
                         self._saga.replies,
                         key=row.key,
-                        derived_id=message_id(row.id, name, "due"),
+                        derived_id=f"{message_id(row.id, name, 'due')}.{row.age_s:.3f}",
                         correlation_id=row.record.correlation_id,
                     )
                 )

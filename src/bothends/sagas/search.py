@@ -206,7 +206,8 @@ class _Search:
         return {describe(type(move.signal.value)).type for move in self._moves.events(node) if isinstance(move.signal, Event)}
 
     def _find_missed_event(self, visit: Visit) -> str | None:
-        """Returns the type of an event that has overtaken its ``expect``, and cannot come again. A deadline would hide that."""
+        """Returns the type of an event that has overtaken its ``expect``, has left no trace, and cannot come again.
+        A deadline would hide that."""
         for wait in visit.node.instance.waits:
             for one in visit.path():
                 if one.before is None or one.change is None or one.before.node.instance.stage != "running":
@@ -215,7 +216,9 @@ class _Search:
                 if what in wait.types:
                     was_expected = what in one.before.node.instance.awaited or what in one.node.instance.awaited
                     if not was_expected and what not in self._list_coming(visit.node):
-                        return what
+                        if one.node.instance.state == one.before.node.instance.state:
+                            return what
+                        self._outcome.notes.add(f"it can expect {what} after the last one has come; is that intended?")
                     break
         return None
 

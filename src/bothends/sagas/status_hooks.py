@@ -17,7 +17,7 @@ _TROUBLES = {
     "undo_failed": ("an undo has failed", "redrive the receiver's dead letter, or discard it, undo by hand and resolve"),
     "outcome_unknown": ("a step's outcome is unknown", "decide on the receiver's dead letter, and redrive it"),
     "step_failed": ("a failed command may have had a part of its effect", "redrive it, or find out and resolve the step"),
-    "unanswered": ("a command has had no answer for an hour", "see that its receiver has a worker and a relay"),
+    "unanswered": ("a command has had no answer for an hour", "see that its receiver runs; resolve it if the answer is lost"),
     "overdue": ("a deadline is overdue", "see that the saga has a worker and a relay, and no lag, parked or dead message"),
     "idle": ("the handler has left nothing to wait for", "correct the handler, and abort them"),
     "unstarted": ("events have waited an hour for the start", "redrive a start that is dead, and abort the others"),

@@ -84,6 +84,9 @@ class SagaContext(Generic[S]):
             command: An object of a class that ``Saga.step`` has declared.
             undo: The command that takes it back. None says that it may stay.
             within: The time for its answer, above 0 and at most a hundred years. By default there is no deadline.
+
+        Raises:
+            ConfigError: For a wrong argument, and if a result would have no handler.
         """
         change = self._require_running("send")
         packed = pack_outgoing(command, self._saga.service)
@@ -110,6 +113,9 @@ class SagaContext(Generic[S]):
             event: A class that has a handler, and answers no step.
             others: Further classes. The first event of any of them ends the wait.
             within: After this time the saga gets ``TimedOut``. By default it waits for ever.
+
+        Raises:
+            ConfigError: For a wrong argument, and if a result would have no handler.
         """
         change = self._require_running("expect")
         types = tuple(describe(cls).type for cls in (event, *others))
@@ -122,7 +128,7 @@ class SagaContext(Generic[S]):
         change.update(waits=(*waits, Wait(f"wait {number}", types, self._due_s(within))), waits_made=number)
 
     def emit(self, *events: object) -> None:
-        """Publishes ``events``. Nothing waits for them, and nothing takes them back."""
+        """Publishes ``events``. Nothing waits for them, and nothing takes them back. Raises ConfigError for a step's command."""
         for event in events:
             packed = pack_outgoing(event, self._saga.service)
             if packed.type in self._saga.steps:
@@ -130,7 +136,7 @@ class SagaContext(Generic[S]):
             self._change.outgoing.append(Outgoing("emit", packed))
 
     def finish(self, *events: object) -> None:
-        """Ends the instance, whose steps stay done, and publishes ``events``. No command may be pending."""
+        """Ends the instance, whose steps stay done, and publishes ``events``. Raises ConfigError if a command is pending."""
         change = self._require_running("finish")
         if names := [step.name for step in change.instance.steps if step.is_awaited]:
             raise ConfigError(f"finish() while {names[0]} has no result; finish only if nothing is left in s.pending")

@@ -60,7 +60,8 @@ def handle(saga: Definition, value: object, ctx: Any) -> None:
     else:
         new_id = derived_id(message.source, message.id, config.id_name, -1)
         row = scope.own(sagas.lock_or_add(texts, config.number, saga.key_of(value), new_id))
-        if row.record.instance.stage == "unstarted":
+        if row.record.instance.stage == "unstarted":  # so its start names it, in whatever order a replay reads the topics
+            row = row._replace(id=new_id)
             row.record.correlation_id = message.correlation_id or message.id
         signal = Event(value)
     change = advance(saga, row.key, row.record.instance, signal, row.age_s)
@@ -76,7 +77,12 @@ def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: ob
         for step in reversed(row.record.instance.steps):
             if request == message_id(row.id, step.name, "do"):
                 return Answer(step, value)
-            if step.status in ("undoing", "undone") and request == message_id(row.id, step.name, "undo"):
+            if request == message_id(row.id, step.name, "undo"):
+                if step.status not in ("undoing", "undone"):
+                    raise Transient(
+                        f"saga {saga.name}: {step.name} of {row.key!r} was undone before a restore, and the instance is "
+                        f"{row.record.instance.status} now; abort it, or put it right by hand"
+                    )
                 return Answer(step, value, is_of_undo=True)
     raise Transient(
         f"saga {saga.name} knows no command {request!r:.100}, so nothing will undo it; if its instance was purged or erased, "

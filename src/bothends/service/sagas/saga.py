@@ -69,6 +69,9 @@ class Saga(Generic[S]):
             command: A class with ``@command``.
             done: The answers which say that it was carried out. Only then is it undone.
             refused: The answers which say that it had no effect.
+
+        Raises:
+            ConfigError: For a class of another kind, and for one that is declared twice.
         """
         saga = self.definition
         step = StepType(describe(command), _classes(done), _classes(refused))
@@ -101,6 +104,9 @@ class Saga(Generic[S]):
         Args:
             events: Starts and other events. Of those in a tuple, only one comes.
             after: The class of a command or event. They come only once the saga has sent one of it.
+
+        Raises:
+            ConfigError: For what is no object of a class with ``@event``.
         """
         for one in events:
             messages = one if isinstance(one, tuple) else (one,)

@@ -87,10 +87,11 @@ def save(texts: SqlTexts, row: SagaRow) -> Steps[int]:
     alarm = instance.alarm()
     record = msgspec.msgpack.encode(row.record)
     yield texts.change(
-        "update {s}.sagas set record = :record, status = :status, phase = :phase, fire_at = :fire_at, alarm_at = :alarm_at, "
-        f"trouble = :trouble, closed = :closed where {_ROW}",
+        "update {s}.sagas set id = :id, record = :record, status = :status, phase = :phase, fire_at = :fire_at, "
+        f"alarm_at = :alarm_at, trouble = :trouble, closed = :closed where {_ROW}",
         consumer=row.consumer,
         key=row.key.encode(),
+        id=row.id,
         record=record,
         status=instance.status,
         phase=instance.phase,
