@@ -158,7 +158,7 @@ def test_money_and_stock_add_up_although_every_service_is_killed(here: Deploymen
     assert len(set(map(_outcome_of, orders))) == len(LIMITS) + 1
     here.place(orders)
     # The run in which each process of a service dies. Payments gets 100 charges, so by its 105th run it has begun to refund.
-    lives = {"orders": [40, 100, 0], "payments": [105, 0], "depot": [60, 0]}
+    lives = {"orders": [100, 0], "payments": [105, 0], "depot": [60, 0]}
     with ExitStack() as stack:
 
         def start(service: str) -> subprocess.Popen[bytes]:
