@@ -4,9 +4,10 @@ import itertools
 
 import pytest
 
+from bothends import Service
 from bothends.codecs.requests import Failed
 from bothends.core.sagas import Instance
-from bothends.explorer import explore_saga
+from bothends.explorer import explore, explore_saga
 from bothends.sagas.search import search_from_samples
 from bothends.service.sagas.machine import CARRIED_OUT, Answer, Due, Event, advance
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
@@ -92,3 +93,10 @@ def test_in_every_order_and_with_copies_a_step_is_undone_once_if_it_was_done_and
         seen |= reached
     both = {("finished",), ("aborted", "part.book#1", "part.book#2")}
     assert ends == (both if second == Booked() else {("aborted", "part.book#1")})
+
+
+def test_the_repeated_answer_to_a_copy_of_a_command_is_no_harm():
+    agency = Service("agency")
+    agency.consumer("parts").handle(Book)(lambda command, ctx: ctx.reply(Booked()))
+    report = explore([declare()[0], agency], [Wanted("t", "a")], budget=40)
+    assert report.ok, str(report)

@@ -18,6 +18,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from bothends.codecs.cloudevents import from_record
+from bothends.codecs.requests import is_reply_topic
 from bothends.errors import Undecodable
 from bothends.explorer.databases.constants import MASKED, Constants, Part, with_constants
 from bothends.explorer.databases.unstable_values import Column, change, is_steady
@@ -264,15 +265,17 @@ def letters(saved_state: SavedState, stores: Sequence[Store]) -> Steps[None]:
 def events_out(saved_state: SavedState, broker: ExploredBroker, topics: Iterable[str]) -> None:
     """Adds the published events, with one table per event type and topic. Each id is in it once, with key and fields."""
     rows: dict[str, list[dict[str, str]]] = {}
-    seen: set[tuple[str, str]] = set()
+    seen: set[tuple[object, ...]] = set()
     for topic in topics:
         for record in broker.records(topic):
             try:
                 message = from_record(record)
             except Undecodable:
                 continue
-            if (message.source, message.id) not in seen:
-                seen.add((message.source, message.id))
+            request = message.extensions.get("requestid") if is_reply_topic(topic) else None  # each copy gets the reply anew
+            name = (message.source, message.id) if request is None else (message.source, request, message.type, message.body)
+            if name not in seen:
+                seen.add(name)
                 fields = {"key": _text(message.key), **_fields(message.body)}
                 rows.setdefault(f"event {message.type} on {topic}", []).append(fields)
     for name, found in rows.items():
