@@ -5,6 +5,7 @@ from dataclasses import make_dataclass
 
 import pytest
 
+from bothends import Service
 from bothends.codecs.requests import Failed
 from bothends.stores import open_store
 from tests.cli.conftest import Cli
@@ -103,3 +104,16 @@ def test_only_closed_instances_are_erased_and_purged(world, bothends, monkeypatc
             connection.execute(store.admin.change(aging, age_s=age_s, source=source))
     bothends("purge", "--yes")
     assert [one["key"] for one in bothends.json("sagas", "list", "--all")] == ["t"]
+
+
+def test_a_saga_that_has_left_the_code_is_not_forgotten_with_open_instances(world, bothends, monkeypatch):
+    world.add(Wanted("t"))
+    world.h.connection().execute(open_store(world.url).admin.write("update {s}.consumers set seen_at = {epoch:1000}"))
+    monkeypatch.setattr(trips, "travel", Service("travel"))
+    assert [one["key"] for one in bothends.json("sagas", "list")] == ["t"]
+    bothends("sagas", "check", status=2)
+    assert "does not declare the saga" in bothends.err
+    bothends("consumers", "forget", "travel.trips", "--yes", status=2)
+    assert "1 open instance" in bothends.err
+    bothends("consumers", "forget", "travel.trips", "--yes", "--unhandled")
+    assert bothends.json("sagas", "list") == []

@@ -128,7 +128,7 @@ class SagaContext(Generic[S]):
         change.update(waits=(*waits, Wait(f"wait {number}", types, self._due_s(within))), waits_made=number)
 
     def emit(self, *events: object) -> None:
-        """Publishes ``events``. Nothing waits for them, and nothing takes them back. Raises ConfigError for a step's command."""
+        """Publishes ``events``. Nothing awaits or undoes them. Raises ConfigError for a step's command."""
         for event in events:
             packed = pack_outgoing(event, self._saga.service)
             if packed.type in self._saga.steps:

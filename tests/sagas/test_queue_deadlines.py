@@ -1,0 +1,25 @@
+"""How long a deadline waits on queues, with the real constants, a stand-in for the worker, and a clock of the test's."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace as Stub
+
+import pytest
+
+from bothends.sagas import deadline_thread
+
+
+@pytest.mark.parametrize(("is_reading", "is_idle", "waits_s"), [(True, True, 75), (True, False, 3600), (False, True, None)])
+def test_only_time_in_which_the_worker_reads_counts(monkeypatch, is_reading, is_idle, waits_s):
+    lock = nullcontext(Stub(is_reading=lambda: is_reading))
+    worker = Stub(idle_loop_count=0, group="trips", consumer=Stub(topics=["trips"]), in_flight_lock=lock)
+    broker = Stub(features=Stub(positions=False), queues=Stub(state=lambda group, topic: None))
+    watch = deadline_thread._Watch(worker, "trips", broker)
+    clock = Stub()
+    monkeypatch.setattr(deadline_thread, "time", clock)
+
+    def may_fire(second):
+        clock.monotonic = lambda: second
+        worker.idle_loop_count += is_idle
+        return watch.read_until_s(1000 + second) >= 1000
+
+    assert next(filter(may_fire, range(0, 8000, 5)), None) == waits_s
