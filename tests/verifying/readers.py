@@ -84,7 +84,8 @@ def failed_routes(ends, values=(), by_path=()):
     ``by_path`` has those of routes that need their own. Without ``values``, only routes that require none are asked."""
     failed = []
     with dashboard(ends) as client:
-        for route in (route for route in ROUTES if route.method == "GET" and not route.path.endswith("/scheduled/event")):
+        absent = ("/scheduled/event", "/sagas/instance")
+        for route in (route for route in ROUTES if route.method == "GET" and not route.path.endswith(absent)):
             fields = route.takes.__struct_fields__
             required = set(fields[: len(fields) - len(route.takes.__struct_defaults__)])
             own = {"/resend": _RESEND, **dict(by_path)}.get(route.path.removeprefix("/api"))

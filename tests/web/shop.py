@@ -32,7 +32,7 @@ from bothends.system.processes import this_process
 from bothends.web.access import Access, User
 from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard
-from bothends.web.routes import Route
+from bothends.web.routes import ROUTES, Route
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
 
@@ -49,6 +49,8 @@ TRACEBACK = """Traceback (most recent call last):
     raise error
 ValueError: no"""
 BODY = b'{"order_id":"k1","sku":"a","price":1.10,"big":12345678901234567890123,"email":"eve@example.com"}'
+SHOP_ROUTES = [route for route in ROUTES if not route.path.endswith("/sagas/instance")]
+"""The shop has no saga. ``test_sagas.py`` has one."""
 TABLES = (
     "audit",
     "dead_letters",

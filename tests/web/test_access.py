@@ -23,7 +23,7 @@ from bothends.web.routes import ROUTES
 from bothends.web.server import serve
 from tests.waiting import HANG_S
 from tests.web.conftest import one_store
-from tests.web.shop import OPERATOR, STOCK, VIEWER, Shop
+from tests.web.shop import OPERATOR, SHOP_ROUTES, STOCK, VIEWER, Shop
 
 OPEN = {"/livez", "/static/{name}"}
 ACTS = [route for route in ROUTES if route.method == "POST"]
@@ -62,7 +62,7 @@ def test_a_stranger_gets_nothing_from_any_route(shop: Shop) -> None:
 @one_store
 def test_a_viewer_sees_every_page_without_its_forms_and_changes_nothing(shop: Shop) -> None:
     before = shop.tables()
-    for route in ROUTES:
+    for route in SHOP_ROUTES:
         answer = shop.send(shop.client(VIEWER), route)
         assert answer.status_code == (200 if route.method == "GET" else 403), route.path
         assert not re.search(r'<button(?! id="pause"| disabled)', answer.text), route.path

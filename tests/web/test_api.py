@@ -30,10 +30,10 @@ from bothends.web.formats import frames
 from bothends.web.routes import ROUTES, Route, openapi
 from tests.waiting import HANG_S, until
 from tests.web.conftest import one_store
-from tests.web.shop import BODY, CAUSE, STOCK, TRACEBACK, OrderCreated, Shop
+from tests.web.shop import BODY, CAUSE, SHOP_ROUTES, STOCK, TRACEBACK, OrderCreated, Shop
 
 LETTER = "/api/dead-letters/inventory/1"
-VIEWS = [route for route in ROUTES if route.method == "GET"]
+VIEWS = [route for route in SHOP_ROUTES if route.method == "GET"]
 on_postgresql = pytest.mark.parametrize(
     "store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True
 )
@@ -257,6 +257,7 @@ def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkey
         "/keys",
         "/consumers",
         "/limits",
+        "/sagas",
         "/outbox",
         "/missing",
         "/audit",

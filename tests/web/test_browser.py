@@ -18,11 +18,11 @@ from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
 from tests.waiting import HANG_S
 from tests.web.conftest import one_store
-from tests.web.shop import EVIL, OPERATOR, STOCK, Shop, served
+from tests.web.shop import EVIL, OPERATOR, SHOP_ROUTES, STOCK, Shop, served
 
 pytestmark = [one_store, pytest.mark.needs("chromium")]
 expect.set_options(timeout=HANG_S * 1000)
-PAGES = [route for route in ROUTES if route.template]
+PAGES = [route for route in SHOP_ROUTES if route.template]
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 375, "height": 740}
 FLAWS = """() => {
   const all = (selector) => [...document.querySelectorAll(selector)];
@@ -111,7 +111,7 @@ def test_a_message_cannot_attack_its_reader(shop: Shop) -> None:
         for route in PAGES:
             assert page.goto(shop.address(route)).ok
             assert page.evaluate(FLAWS) == [], route.path
-            assert "<img src=x" in page.text_content("main") or route.template in ("settings", "api")
+            assert "<img src=x" in page.text_content("main") or route.template in ("settings", "api", "sagas")
         page.goto("/dead-letters/inventory/1/edit")
         page.get_by_role("textbox", name="Body").fill(EVIL)
         press(page, "Review the changes")

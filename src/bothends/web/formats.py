@@ -25,6 +25,7 @@ from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import size
 from bothends.core.terminal import inert
 from bothends.errors import hint
+from bothends.web.diagram import diagram
 
 __all__ = ["as_csv", "frames", "render", "static_files"]
 
@@ -111,6 +112,7 @@ def _templates() -> jinja2.Environment:
         frames=frames,
         json_parts=json_parts,
         curve=curve,
+        diagram=diagram,
         by_hour=by_hour,
         runs=runs,
     )

@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 import msgspec
 
 from bothends import __version__
-from bothends.web import acts, answers, inputs, limits, scheduled, views
+from bothends.web import acts, answers, inputs, limits, sagas, scheduled, views
 from bothends.web.backend import Visit
 
 __all__ = ["ROUTES", "Route", "openapi"]
@@ -76,6 +76,8 @@ ROUTES = [
     *_view("/scheduled/event", scheduled.scheduled_event, "scheduled_event", answers.ScheduledDetails),
     *_act("/scheduled/cancel", scheduled.cancel_scheduled),
     *_act("/scheduled/run", scheduled.run_scheduled),
+    *_view("/sagas", sagas.sagas, "sagas", sagas.Sagas),
+    *_view("/sagas/instance", sagas.saga_instance, "saga_instance", sagas.SagaInstance),
     *_view("/keys", views.keys, "keys", answers.Keys),
     *_view("/key", views.key, "key", answers.Key),
     *_act("/key/retry", acts.retry_key),

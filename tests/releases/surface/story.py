@@ -223,14 +223,14 @@ def _alert() -> dict:
 
 
 @contextmanager
-def _dashboard(found: Documents):
+def _dashboard(found: Documents, service=None):
     """Gives a function that notes the answer of a route, and returns it."""
     from starlette.testclient import TestClient
 
     from bothends import web
 
     web.backend.QUERY_S = HANG_S  # a slow machine is no slow database
-    application = web.app(shop.shop, login=lambda request: web.User("anna", "operator"))
+    application = web.app(service or shop.shop, login=lambda request: web.User("anna", "operator"))
     client = TestClient(application, headers={"sec-fetch-site": "same-origin"})
 
     def ask(address: str, when: str = "", *, only: str = "", post: dict | None = None, status: int = 200, **values):
@@ -326,6 +326,9 @@ def _undoing(found: Documents) -> None:
         h.connection().execute("commit")
         h.settle().advance(timedelta(hours=2))
     with mock.patch.dict(os.environ, BOTHENDS_APP=trips.__name__, BOTHENDS_DATABASE_URL=url):
+        with _dashboard(found, trips.travel) as ask:
+            ask("/api/sagas")
+            ask("/api/sagas/instance?saga=trips&key=t")
         for line in ("list", "show trips t", "check", "abort trips t", "resolve trips t part.book#1 --done"):
             found.command(f"sagas {line}")
 

@@ -1,0 +1,72 @@
+"""Counts, samples and lists the instances of a saga for the dashboard. Each statement reads a bounded part of an index."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from bothends.errors import ConfigError
+from bothends.stores.common.sagas import COLUMNS, row_of
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.queries import COUNT_MAX
+from bothends.stores.operations.saga_rows import Selection
+from bothends.stores.steps import Steps
+
+__all__ = ["Listed", "count_phases", "list_instances", "sample_paths"]
+
+SAMPLE_MAX = 100
+_SAMPLED_BYTES_MAX = 100_000
+_ALL = "{s}.sagas where consumer = :consumer"
+_OPEN = f"{_ALL} and closed is null order by key"
+_CLOSED = f"{_ALL} and closed is not null order by closed desc"
+
+
+class Listed(NamedTuple):
+    key: bytes
+    status: str
+    phase: str
+    started_s: float
+    trouble: str | None
+
+
+def count_phases(admin: AdminSteps, consumer: int, *, closed: bool) -> Steps[tuple[dict[str, int], bool]]:
+    """Counts the open or the closed instances by phase. Also returns whether it has stopped, at ``COUNT_MAX`` in all."""
+    found = yield admin.sql(
+        f"select phase, count(*) from (select phase from {_CLOSED if closed else _OPEN} limit {COUNT_MAX}) g group by phase",
+        consumer=consumer,
+    )
+    counts = {phase: int(count) for phase, count in found.rows}
+    return counts, sum(counts.values()) >= COUNT_MAX
+
+
+def sample_paths(admin: AdminSteps, consumer: int) -> Steps[list[list[str]]]:
+    """Returns the phases in the timelines of the first open and the last closed instances, without large ones."""
+    paths = []
+    for rows in (_OPEN, _CLOSED):
+        found = yield admin.sql(
+            f"select {COLUMNS} from (select * from {rows} limit {SAMPLE_MAX}) g where length(record) <= {_SAMPLED_BYTES_MAX}",
+            consumer=consumer,
+        )
+        for row in found.rows:
+            try:
+                paths.append([entry.phase for entry in row_of(row).record.timeline])
+            except ConfigError:  # a newer release has stored it
+                continue
+    return paths
+
+
+def list_instances(admin: AdminSteps, consumer: int, selection: Selection, after: bytes, most: int) -> Steps[list[Listed]]:
+    """Returns instances in the order of their keys, and reads no record. Of the stuck, it finds the latest ``COUNT_MAX``."""
+    columns = "key, status, phase, started"
+    rows = {
+        "all": f"{_ALL} and",
+        "open": f"{_ALL} and closed is null and",
+        "stuck": f"(select {columns}, alarm_at, trouble from {_ALL} and alarm_at <= {{unix}} "
+        f"order by alarm_at desc limit {COUNT_MAX}) g where",
+    }[selection]
+    found = yield admin.sql(
+        f"select {columns}, case when alarm_at <= {{unix}} then trouble end from {rows} key > :after "
+        f"order by key limit {most:d}",
+        consumer=consumer,
+        after=after,
+    )
+    return [Listed(bytes(key), status, phase, float(at_s), trouble) for key, status, phase, at_s, trouble in found.rows]

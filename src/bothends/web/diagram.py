@@ -1,0 +1,44 @@
+"""Places a saga's phases in one column, which fits a phone. Arrows that skip ahead pass on the right, and back on the left."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from textwrap import wrap
+from typing import Any, NamedTuple
+
+__all__ = ["diagram"]
+
+_LEFT, _RIGHT, _GAP, _LINE = 60, 280, 28, 17
+
+
+class Box(NamedTuple):
+    top: int
+    height: int
+    lines: list[str]
+
+
+class Diagram(NamedTuple):
+    height: int
+    boxes: list[Box]
+    arrows: list[str]
+
+
+def diagram(phases: Sequence[Mapping[str, Any]], edges: Sequence[Mapping[str, Any]]) -> Diagram:
+    """Returns a box for each phase and an SVG path for each edge, 360 wide. The start is a dot above the first box."""
+    boxes = [Box(2, 12, [])]
+    for one in phases:
+        lines = wrap(one["phase"], 26, max_lines=4, placeholder="…")
+        boxes.append(Box(boxes[-1].top + boxes[-1].height + _GAP, 29 + _LINE * len(lines), lines))
+    places = {None: 0} | {one["phase"]: place for place, one in enumerate(phases, 1)}
+    arrows = [_arrow(boxes, places[edge["source"]], places[edge["target"]]) for edge in edges]
+    return Diagram(boxes[-1].top + boxes[-1].height + 2, boxes[1:], arrows)
+
+
+def _arrow(boxes: Sequence[Box], start: int, end: int) -> str:
+    source, target, middle = boxes[start], boxes[end], (_LEFT + _RIGHT) // 2
+    if end == start + 1:
+        return f"M{middle},{source.top + source.height} V{target.top}"
+    reach = 1 - 0.7 ** abs(end - start)
+    side, bend = (_RIGHT, _RIGHT + 100 * reach) if end > start else (_LEFT, _LEFT - 20 - 55 * reach)
+    leaves, enters = source.top + source.height * 2 // 3, target.top + target.height // 3
+    return f"M{side if start else middle},{leaves} H{side} C{bend:.0f},{leaves} {bend:.0f},{enters} {side},{enters}"
