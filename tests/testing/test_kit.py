@@ -36,7 +36,15 @@ def test_the_public_names() -> None:
         "batch_context",
         "context",
     ]
-    assert sorted(bothends.explorer.__all__) == ["Finding", "Report", "answering", "case", "explore", "explore_saga", "recorded"]
+    assert sorted(bothends.explorer.__all__) == [
+        "Finding",
+        "Report",
+        "answering",
+        "case",
+        "explore",
+        "explore_saga",
+        "recorded",
+    ]
     assert not [name for name in bothends.testing.__all__ if name.startswith("Test")], "pytest would collect it"
 
 

@@ -153,7 +153,7 @@ def _describe_step(row: SagaRow, step: Step) -> dict[str, Any]:
     return {
         "step": _name_awaited(step),
         "status": step.status,
-        "given_up": step.is_given_up,
+        "given_up": step.is_given_up and step.status != "refused",
         "trouble": step.trouble,
         "message_id": message_id(row.id, step.name, "undo" if step.status in ("undoing", "undone") else "do"),
     }

@@ -214,7 +214,7 @@ class Cause(enum.Enum):
     SAGA_RAISES = ("the saga cannot take a message that can come", "fix the error that the story shows")
     SAGA_NEVER_ENDS = (
         "an instance of the saga does not come to its end",
-        "let each path reach `s.finish` or `s.abort` after a bounded number of steps",
+        "let each path wait with `s.send` or `s.expect`, a bounded number of times, until `s.finish` or `s.abort`",
     )
     SAGA_UNDO = (
         "a step of the saga is not undone exactly once",
