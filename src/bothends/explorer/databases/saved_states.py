@@ -273,9 +273,9 @@ def events_out(saved_state: SavedState, broker: ExploredBroker, topics: Iterable
             except Undecodable:
                 continue
             request = message.extensions.get("requestid") if is_reply_topic(topic) else None  # each copy gets the reply anew
-            name = (message.source, message.id) if request is None else (message.source, request, message.type, message.body)
-            if name not in seen:
-                seen.add(name)
+            mark = (message.source, message.id) if request is None else (message.source, request, message.type, message.body)
+            if mark not in seen:
+                seen.add(mark)
                 fields = {"key": _text(message.key), **_fields(message.body)}
                 rows.setdefault(f"event {message.type} on {topic}", []).append(fields)
     for name, found in rows.items():
