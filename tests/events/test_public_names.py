@@ -13,6 +13,7 @@ import bothends
 from tests.waiting import HANG_S
 
 PUBLIC = [
+    "AbortRequested",
     "AddError",
     "AddOptions",
     "AsyncBatchContext",
@@ -53,8 +54,13 @@ PUBLIC = [
     "RequestFailed",
     "Retry",
     "RetryAfter",
+    "Saga",
+    "SagaContext",
+    "SagaEnd",
     "Service",
+    "StepFailed",
     "SyncTransaction",
+    "TimedOut",
     "TimerOptions",
     "TimerSet",
     "Timers",
