@@ -164,6 +164,11 @@ class AdminSteps(SqlTexts):
         yield from ()
         return True
 
+    def lock_ahead(self, migrations: str) -> Steps[None]:
+        """Inside, after ``give_way``. Locks the tables of that SQL, so that it cannot deadlock with running workers. Nothing to
+        do if only one transaction can write."""
+        yield from ()
+
     def give_way(self, lock_s: float, silent_s: float) -> Steps[None]:
         """Inside. Makes this transaction fail after waiting ``lock_s`` for a lock, and end after ``silent_s`` without a
         statement. Nothing to do if only one transaction can write."""

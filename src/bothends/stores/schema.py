@@ -24,7 +24,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
-from bothends.stores.migration_locks import lock_tables
 from bothends.stores.shape import Shape, never_on_first_line, shape_of
 from bothends.stores.steps import Sql, Steps, run
 from bothends.system.processes import lives
@@ -201,7 +200,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     if way.steps and target == 0:
         yield from left_positions.leave(store.admin)
     elif way.rolling and found.version:
-        yield from lock_tables("\n".join(text for _, text in way.steps), store.admin.quoted)
+        yield from store.admin.lock_ahead("\n".join(text for _, text in way.steps))
     for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)

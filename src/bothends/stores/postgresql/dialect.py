@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 from bothends.core.sources import SERVER_MIN
 from bothends.errors import ConfigError
 from bothends.stores.dialect import AdminSteps, Dialect, quoted_schema
-from bothends.stores.postgresql import rotation, sequences
+from bothends.stores.postgresql import migration_locks, rotation, sequences
 from bothends.stores.postgresql.risks import objects
 from bothends.stores.postgresql.wal.slots import SlotSteps
 from bothends.stores.steps import Result, Sql, Steps
@@ -89,6 +89,9 @@ class PostgresqlAdmin(AdminSteps):
 
     def lock(self, name: str) -> Steps[None]:
         yield Sql("select pg_advisory_xact_lock(hashtextextended(:name, 0))", {"name": f"{self.quoted}.{name}"})
+
+    def lock_ahead(self, migrations: str) -> Steps[None]:
+        return migration_locks.lock_tables(migrations, self.quoted)
 
     def give_way(self, lock_s: float, silent_s: float) -> Steps[None]:
         yield Sql(

@@ -16,7 +16,6 @@ from bothends.stores.steps import Sql, Steps
 __all__ = ["lock_tables"]
 
 _ALTERED = re.compile(r"^(?:alter table|drop trigger \w+ on) \{s\}\.(\w+)", re.MULTILINE)
-"""Only the migrations of a server name a schema."""
 _INDEXED = re.compile(r"^create (?:unique )?index\b[^;]*?\son \{s\}\.(\w+)", re.MULTILINE)
 _SET_TIMEOUT = "select set_config('statement_timeout', :limit, true)"
 _ROUNDS = """do $$
