@@ -63,11 +63,11 @@ if TYPE_CHECKING:
     from bothends.service import HandlerDecorator as HandlerDecorator
     from bothends.service import Service as Service
     from bothends.service.on_dead import HandlerFailure as HandlerFailure
-    from bothends.service.sagas.context import SagaContext as SagaContext
     from bothends.service.sagas.definition import AbortRequested as AbortRequested
     from bothends.service.sagas.definition import StepFailed as StepFailed
     from bothends.service.sagas.definition import TimedOut as TimedOut
     from bothends.service.sagas.saga import Saga as Saga
+    from bothends.service.sagas.saga_context import SagaContext as SagaContext
     from bothends.timers import Timers as Timers
     from bothends.versions import downcast as downcast
     from bothends.versions import upcast as upcast
@@ -94,7 +94,7 @@ _ROOMS = {
     "sagas.endings": "SagaEnd",
     "service": "BatchHandlerDecorator Consumer HandlerDecorator Service",
     "service.on_dead": "HandlerFailure",
-    "service.sagas.context": "SagaContext",
+    "service.sagas.saga_context": "SagaContext",
     "service.sagas.definition": "AbortRequested StepFailed TimedOut",
     "service.sagas.saga": "Saga",
     "timers": "Timers",

@@ -17,10 +17,10 @@ from bothends.events import describe
 from bothends.sagas.endings import EmittedUnknown, SagaEnd
 from bothends.sagas.moves import Move, Moves, Node
 from bothends.service.handlers import name_of
-from bothends.service.sagas.context import Change
 from bothends.service.sagas.definition import AbortRequested, Definition
 from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.service.sagas.machine import Event, advance
+from bothends.service.sagas.saga_context import Change
 from bothends.service.sagas.values import find_unknown_fields
 from bothends.stores.common.sagas import SagaRow
 

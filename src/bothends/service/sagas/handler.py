@@ -15,9 +15,9 @@ from bothends.errors import InvalidEvent, Transient
 from bothends.events import event
 from bothends.ids import derived_id
 from bothends.message import Message
-from bothends.service.sagas.context import Change, Outgoing
 from bothends.service.sagas.definition import Definition
 from bothends.service.sagas.machine import Answer, Due, Event, Signal, advance
+from bothends.service.sagas.saga_context import Change, Outgoing
 from bothends.stores.common import sagas
 from bothends.stores.common.sagas import SagaRow
 from bothends.stores.dialect import SqlTexts

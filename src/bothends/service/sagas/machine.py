@@ -12,8 +12,8 @@ from bothends.core.on_dead import DOUBTFUL_REASONS
 from bothends.core.sagas import Instance, Step
 from bothends.errors import ConfigError, Permanent
 from bothends.events import describe
-from bothends.service.sagas.context import Change, Outgoing, SagaContext
 from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
+from bothends.service.sagas.saga_context import Change, Outgoing, SagaContext
 from bothends.service.sagas.values import pack_state, pack_value, unpack, unpack_state
 
 __all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "Answer", "Due", "Event", "Signal", "advance"]

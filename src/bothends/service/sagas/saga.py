@@ -12,9 +12,9 @@ from bothends.codecs.requests import Failed, is_reply_topic
 from bothends.errors import ConfigError
 from bothends.events import EventType, describe, find_event_type, is_event_like
 from bothends.service.handlers import Handler, gives_coroutines, name_of
-from bothends.service.sagas.context import SagaContext
 from bothends.service.sagas.definition import NOTICES, Definition, Samples, StepType
 from bothends.service.sagas.handler import Deadline, handle
+from bothends.service.sagas.saga_context import SagaContext
 from bothends.service.sagas.values import pack_state
 
 __all__ = ["Saga", "define"]
