@@ -9,8 +9,8 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import PayloadConflict, ReplyTimeout
 
-from .events import AuthorizeCard, CardDecided, Line, OrderCancelled, OrderPlaced
-from .orders import Order, cancel, orders, place
+from .events import AuthorizeCard, CancelRequested, CardDecided, Line, OrderPlaced
+from .orders import Order, orders, place
 
 Session = sessionmaker(create_engine(os.environ["BOTHENDS_ORDERS_DATABASE_URL"]))
 app = FastAPI()
@@ -38,12 +38,16 @@ async def authorize_card(id: str, card: str, cents: int) -> CardDecided:
         raise HTTPException(422, f"{id} is the id of another authorization") from error
 
 
-@app.delete("/orders/{order_id}")
+@app.delete("/orders/{order_id}", status_code=202)
 def cancel_order(order_id: str) -> dict[str, str]:
-    with Session.begin() as session:
-        if cancel(session, order_id):
-            orders.outbox.add(session, OrderCancelled(order_id, "customer"))
-    return read_order(order_id)
+    """Asks the saga to cancel. The order's status will show what it has decided."""
+    order = read_order(order_id)
+    if order["status"] == "completed":
+        raise HTTPException(409, f"the time to cancel {order_id} is over")
+    if order["status"] in ("placed", "paid"):
+        with Session.begin() as session:
+            orders.outbox.add(session, CancelRequested(order_id, "customer"))
+    return order
 
 
 @app.get("/orders/{order_id}")

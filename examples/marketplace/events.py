@@ -55,6 +55,13 @@ def to_v1(new: OrderPlaced) -> OrderPlacedV1:
     return OrderPlacedV1(new.order_id, new.customer_id, new.city, new.lines)
 
 
+@event("order.cancel-requested", key="order_id", topic=f"{MARKET}.orders")
+@dataclass(frozen=True)
+class CancelRequested:
+    order_id: str
+    reason: str
+
+
 @event("order.cancelled", key="order_id", topic=f"{MARKET}.orders")
 @dataclass(frozen=True)
 class OrderCancelled:
@@ -62,9 +69,9 @@ class OrderCancelled:
     reason: str
 
 
-@event("order.deadline-passed", key="order_id", topic=f"{MARKET}.orders")
+@event("order.completed", key="order_id", topic=f"{MARKET}.orders")
 @dataclass(frozen=True)
-class DeadlinePassed:
+class OrderCompleted:
     order_id: str
 
 
@@ -97,6 +104,19 @@ class CardDecided:
     cents_left: int
 
 
+@command("payment.charge", key="order_id", topic=f"{MARKET}.charges", receiver="payments")  # a step of the saga
+@dataclass(frozen=True)
+class Charge:
+    order_id: str
+    cents: int
+
+
+@command("payment.refund", key="order_id", topic=f"{MARKET}.charges", receiver="payments")  # its undo
+@dataclass(frozen=True)
+class Refund:
+    order_id: str
+
+
 @event("payment.confirmed", key="order_id", topic=f"{MARKET}.payments")
 @dataclass(frozen=True)
 class PaymentConfirmed:
@@ -105,7 +125,7 @@ class PaymentConfirmed:
     receipt: str
 
 
-@event("payment.declined", key="order_id", topic=f"{MARKET}.payments")
+@event("payment.declined")  # only an answer, so it needs no topic
 @dataclass(frozen=True)
 class PaymentDeclined:
     order_id: str

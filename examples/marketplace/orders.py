@@ -1,9 +1,7 @@
-"""Orders: keeps what customers ordered, and what has become of it. `api.py` takes the orders."""
+"""Orders: keeps what customers ordered, and what has become of it. `api.py` takes the orders, `saga.py` decides on them."""
 
 from dataclasses import dataclass
-from datetime import timedelta
 
-from sqlalchemy import update
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
 from bothends import Context, Service, event
@@ -11,8 +9,9 @@ from bothends import Context, Service, event
 from .events import (
     MARKET,
     REJECTED,
-    DeadlinePassed,
+    CancelRequested,
     OrderCancelled,
+    OrderCompleted,
     OrderPlaced,
     ParcelAssigned,
     PaymentConfirmed,
@@ -27,7 +26,7 @@ class Order(Base):
     __tablename__ = "orders"
     id: Mapped[str] = mapped_column(primary_key=True)
     customer: Mapped[str]
-    status: Mapped[str] = mapped_column(default="placed")  # then paid; or cancelled, then refunded
+    status: Mapped[str] = mapped_column(default="placed")  # then paid, then completed; or cancelled, then refunded
     courier: Mapped[str | None]
 
 
@@ -37,16 +36,6 @@ orders = Service("orders", session_factory=sessionmaker(), replies=f"{MARKET}.or
 def place(session: Session, order: OrderPlaced) -> None:
     session.add(Order(id=order.order_id, customer=order.customer_id))
     orders.outbox.add(session, order)
-    orders.outbox.add(session, DeadlinePassed(order.order_id), delay=timedelta(hours=2))  # see saga.py
-
-
-def cancel(session: Session, order_id: str) -> bool:
-    """Cancels an order once: returns False if it is cancelled already."""
-    is_open = Order.status.in_(["placed", "paid"])
-    return (
-        session.scalar(update(Order).where(Order.id == order_id, is_open).values(status="cancelled").returning(Order.id))
-        is not None
-    )
 
 
 progress = orders.consumer("progress", owner="team-orders")
@@ -59,6 +48,18 @@ def paid(payment: PaymentConfirmed, ctx: Context[Session]) -> None:
         order.status = "paid"
 
 
+@progress.handle(OrderCompleted)
+def completed(end: OrderCompleted, ctx: Context[Session]) -> None:
+    ctx.session.get_one(Order, end.order_id).status = "completed"
+
+
+@progress.handle(OrderCancelled)
+def cancelled(end: OrderCancelled, ctx: Context[Session]) -> None:
+    order = ctx.session.get_one(Order, end.order_id, with_for_update=True)
+    if order.status != "refunded":  # the refund is on another topic, and may be read first
+        order.status = "cancelled"
+
+
 @progress.handle(PaymentRefunded)
 def refunded(payment: PaymentRefunded, ctx: Context[Session]) -> None:
     ctx.session.get_one(Order, payment.order_id).status = "refunded"
@@ -69,7 +70,7 @@ def assigned(parcel: ParcelAssigned, ctx: Context[Session]) -> None:
     ctx.session.get_one(Order, parcel.order_id).courier = parcel.courier
 
 
-# An order that inventory or delivery refuse is a dead letter there. Its copy comes here, and the order is cancelled.
+# An order that inventory or delivery refuse is a dead letter there. Its copy comes here, and the saga cancels the order.
 
 
 @event("order.placed", topic=REJECTED)
@@ -84,5 +85,5 @@ rejections = orders.consumer("rejections", owner="team-orders")
 @rejections.handle(Rejected)
 def reject(order: Rejected, ctx: Context[Session]) -> None:
     reason = dict(ctx.message.headers)["bothends-reason"].decode()
-    if reason in ("out_of_stock", "city_not_covered") and cancel(ctx.session, order.order_id):
-        ctx.emit(OrderCancelled(order.order_id, reason))
+    if reason in ("out_of_stock", "city_not_covered"):
+        ctx.emit(CancelRequested(order.order_id, reason))

@@ -1,4 +1,4 @@
-"""Payments: charges an outside gateway once for each order, and gives the money back when the order is cancelled."""
+"""Payments: charges an outside gateway once for each order, and gives the money back when the saga says so."""
 
 import os
 
@@ -7,7 +7,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 
 from bothends import Context, Retry, Service
 
-from .events import AuthorizeCard, CardDecided, OrderCancelled, OrderPlaced, PaymentConfirmed, PaymentDeclined, PaymentRefunded
+from .events import AuthorizeCard, CardDecided, Charge, PaymentConfirmed, PaymentDeclined, PaymentRefunded, Refund
 
 GATEWAY = os.environ.get("GATEWAY_URL", "http://localhost:8001")
 CARD_LIMIT = 5000  # cents
@@ -31,45 +31,43 @@ class Card(Base):
 
 
 payments = Service("payments", session_factory=sessionmaker())
-# then="hold": the cancellation of an order must not overtake a charge that has failed.
-charges = payments.consumer("charges", owner="team-payments", retry=Retry(attempts=8, then="hold"))
+charges = payments.consumer("charges", owner="team-payments", retry=Retry(attempts=8))
 
 
-@charges.handle(OrderPlaced, effects=True)
-def charge(order: OrderPlaced, ctx: Context[Session]) -> None:
+@charges.handle(Charge, effects=True)
+def charge(request: Charge, ctx: Context[Session]) -> None:
     def call(key: str) -> str:
         try:
-            return post("/charges", key, order.total)
+            return post("/charges", key, request.cents)
         except httpx.HTTPStatusError as error:
             if error.response.status_code != 402:
                 raise
             return ""  # a declined card is an answer, and no failure
 
     # The gateway honours the key, so after a crash the call may simply be repeated.
-    receipt = ctx.once("charge", call, key=f"charge-{order.order_id}", result=str, if_unknown="repeat")
+    receipt = ctx.once("charge", call, key=f"charge-{request.order_id}", result=str, if_unknown="repeat")
     session = ctx.begin()
     if not receipt:
-        ctx.emit(PaymentDeclined(order.order_id))
+        ctx.reply(PaymentDeclined(request.order_id))
         return
-    session.add(Payment(order_id=order.order_id, cents=order.total, receipt=receipt))
-    ctx.emit(PaymentConfirmed(order.order_id, order.total, receipt))
+    session.add(Payment(order_id=request.order_id, cents=request.cents, receipt=receipt))
+    confirmed = PaymentConfirmed(request.order_id, request.cents, receipt)
+    ctx.reply(confirmed)  # to the saga
+    ctx.emit(confirmed)  # to all who subscribe
 
 
-@charges.handle(OrderCancelled, effects=True)
-def refund(order: OrderCancelled, ctx: Context[Session]) -> None:
+@charges.handle(Refund, effects=True)
+def refund(request: Refund, ctx: Context[Session]) -> None:
     with ctx.reading() as reading:
-        payment = reading.get(Payment, order.order_id)
-    if payment is None:
-        return  # the card was declined, or an operator has skipped the charge
-    cents = payment.cents
+        cents = reading.get_one(Payment, request.order_id).cents  # an undo comes only after its step has succeeded
 
     def call(key: str) -> str:
         return post("/refunds", key, cents)
 
-    receipt = ctx.once("refund", call, key=f"refund-{order.order_id}", result=str, if_unknown="repeat")
+    receipt = ctx.once("refund", call, key=f"refund-{request.order_id}", result=str, if_unknown="repeat")
     session = ctx.begin()
-    session.get_one(Payment, order.order_id).refund = receipt
-    ctx.emit(PaymentRefunded(order.order_id, cents))
+    session.get_one(Payment, request.order_id).refund = receipt
+    ctx.emit(PaymentRefunded(request.order_id, cents))
 
 
 cards = payments.consumer("cards", owner="team-payments")

@@ -9,19 +9,20 @@ from sqlalchemy import select
 from sqlalchemy.orm import Session
 
 from bothends import Permanent, Service, Transient
-from bothends.explorer import answering, explore
+from bothends.explorer import answering, explore, explore_saga
 from bothends.testing import Harness, context
 from examples.marketplace import couriers, services
 from examples.marketplace.catalogue import Product
 from examples.marketplace.delivery import MAPS, Courier, Parcel, delivery, plan
 from examples.marketplace.delivery import Base as DeliveryBase
-from examples.marketplace.events import MARKET, Line, OrderCancelled, OrderPlaced, StockUpdated
+from examples.marketplace.events import MARKET, CancelRequested, Charge, Line, OrderCancelled, OrderPlaced, Refund, StockUpdated
 from examples.marketplace.inventory import Base as InventoryBase
 from examples.marketplace.inventory import Reservation, Stock, count, inventory
-from examples.marketplace.orders import Order, cancel, orders, place
+from examples.marketplace.orders import Order, orders, place
 from examples.marketplace.payments import GATEWAY, Payment, payments
 from examples.marketplace.payments import Base as PaymentsBase
 from examples.marketplace.play.market import SHELVES, TABLES
+from examples.marketplace.saga import DEADLINE, TIME_TO_CANCEL, checkout
 
 ANNA = OrderPlaced("P-2026-000123", "anna", "girona", [Line("formatge-curat", 2, 1450)])
 SERVICES = (services.orders, services.inventory, services.payments, services.delivery, services.catalogue, services.analytics)
@@ -69,6 +70,10 @@ def send(market: Harness, act: Callable[[Session], object]) -> Session:
     return market.session()
 
 
+def regret(session: Session) -> None:
+    orders.outbox.add(session, CancelRequested(ANNA.order_id, "customer"))
+
+
 def test_an_order_of_two_of_five_leaves_three_and_is_charged_once(market: Harness) -> None:
     with send(market, lambda session: place(session, ANNA)) as session:
         assert session.get_one(Stock, "formatge-curat").left == 3
@@ -106,13 +111,9 @@ def test_a_cancelled_order_gives_stock_money_and_courier_back(market: Harness) -
         session.flush()
         couriers.assign(session)
         session.commit()
-
-    def regret(session: Session) -> None:
-        assert cancel(session, ANNA.order_id)
-        orders.outbox.add(session, OrderCancelled(ANNA.order_id, "customer"))
+    market.settle().advance(DEADLINE).settle()
 
     with send(market, regret) as session:
-        assert not cancel(session, ANNA.order_id)
         assert session.get_one(Stock, "formatge-curat").left == 5
         assert session.get_one(Order, ANNA.order_id).status == "refunded"
         assert session.get_one(Courier, "marta").order_id is None
@@ -150,6 +151,33 @@ def test_the_saga_undoes_what_is_not_complete(market: Harness, order_id: str, co
     assert not market.dead
 
 
+def test_a_charge_that_succeeds_after_the_cancellation_is_refunded(market: Harness) -> None:
+    with market.session() as session:  # the saga reads both before its command is published
+        place(session, ANNA)
+        regret(session)
+        session.commit()
+    with market.settle().session() as session:
+        assert session.get_one(Order, ANNA.order_id).status == "refunded"
+    assert booked == {"charge-P-2026-000123": 2900, "refund-P-2026-000123": 2900}
+    assert not market.dead
+
+
+def test_a_completed_order_cannot_be_cancelled(market: Harness) -> None:
+    send(market, lambda session: place(session, ANNA)).close()
+    send(market, lambda session: session.add(Courier(name="marta"))).close()
+    send(market, couriers.assign).close()
+    market.advance(TIME_TO_CANCEL).settle()
+    with send(market, regret) as session:
+        assert session.get_one(Order, ANNA.order_id).status == "completed"
+    assert booked == {"charge-P-2026-000123": 2900}
+    assert not market.published(OrderCancelled)
+
+
+def test_the_saga_is_proven_for_every_order_of_its_messages() -> None:
+    report = explore_saga(checkout)
+    assert report, str(report)
+
+
 def test_an_overloaded_maps_service_is_asked_again(market: Harness) -> None:
     busy.extend(["503", "503"])
     with send(market, lambda session: place(session, ANNA)) as session:
@@ -173,7 +201,7 @@ def test_a_missing_field_is_a_dead_letter(market: Harness) -> None:
     send(market, lambda session: orders.outbox.add(session, old, type="order.placed", topic=topic, key="old")).close()
     assert {(letter.consumer, letter.reason) for letter in market.dead} == {
         ("inventory.stock", "schema"),
-        ("payments.charges", "schema"),
+        ("orders.checkout", "schema"),
         ("delivery.parcels", "schema"),
     }
 
@@ -204,9 +232,9 @@ def shelves(session: Session) -> list[OrderPlaced | OrderCancelled]:
     return [ANNA]
 
 
-def accounts(session: Session) -> list[OrderPlaced | OrderCancelled]:
+def accounts(session: Session) -> list[Charge | Refund]:
     PaymentsBase.metadata.create_all(session.connection())
-    return [ANNA, OrderCancelled(ANNA.order_id, "customer")]
+    return [Charge(ANNA.order_id, ANNA.total), Refund(ANNA.order_id)]
 
 
 def garage(session: Session) -> list[OrderPlaced | OrderCancelled]:

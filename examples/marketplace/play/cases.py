@@ -1,7 +1,6 @@
 """The cases: each does something to the marketplace, and says what must come of it."""
 
 from collections.abc import Callable, Iterator
-from datetime import timedelta
 from typing import Any, NamedTuple
 
 from sqlalchemy import func, select
@@ -9,7 +8,7 @@ from sqlalchemy import func, select
 from ..analytics import Booking
 from ..catalogue import Product
 from ..delivery import Courier, Parcel
-from ..events import DeadlinePassed, Line, OrderPlaced, OrderPlacedV1
+from ..events import Line, OrderPlaced, OrderPlacedV1
 from ..inventory import Stock, count
 from ..orders import Order, orders
 from .lost_answers import reserve_twice
@@ -132,14 +131,19 @@ def saga(m: Market) -> Iterator[Case]:
     def outcome(order_id: str) -> str:
         return f"{status(m, order_id)}, parcel {parcel(m, order_id)}, {left(m, 'carbasso')}"
 
-    m.order("no-courier", "carbasso", 5, 120)
-    yield Case("Saga: stock and money are taken", "paid, parcel awaiting assignment, 75 left", lambda: outcome("no-courier"))
-    with m.session("orders") as session, session.begin():  # the play cannot wait for two hours
-        orders.outbox.add(session, DeadlinePassed("no-courier"), delay=timedelta(seconds=1))
-    yield Case("... no courier in time: both go back", "refunded, parcel cancelled, 80 left", lambda: outcome("no-courier"))
+    m.order("no-courier", "carbasso", 5, 120, city="figueres")  # mortal.py gives it one second
+    yield Case(
+        "Saga: no courier in time, so all goes back", "refunded, parcel cancelled, 80 left", lambda: outcome("no-courier")
+    )
     m.outside.declined.add("charge-no-money")
     m.order("no-money", "carbasso", 5, 120)
     yield Case("... no money: the stock goes back", "cancelled, parcel cancelled, 80 left", lambda: outcome("no-money"))
+    with m.processes.without("payments"):
+        m.order("paid-late", "carbasso", 5, 120)
+        yield Case("... payments is down", "placed, parcel awaiting assignment, 75 left", lambda: outcome("paid-late"))
+        m.request("DELETE", "/orders/paid-late")
+        yield Case("... the customer cancels meanwhile", "cancelled, parcel cancelled, 80 left", lambda: outcome("paid-late"))
+    yield Case("... the charge succeeds late, and is undone", "refunded", lambda: status(m, "paid-late"))
 
 
 def patience(m: Market) -> Iterator[Case]:

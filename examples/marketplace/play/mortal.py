@@ -4,15 +4,19 @@ import os
 import signal
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 from bothends import Context, Service
 
 from ..events import OrderPlaced
+from ..saga import EXPRESS
 from ..services import analytics, catalogue, delivery, inventory, orders, payments
 
 DEATHS = Path(os.environ.get("MARKETPLACE_DEATHS", "deaths"))
+
+EXPRESS["figueres"] = timedelta(seconds=1)  # the play cannot wait for half an hour
 
 # A second producer of the events of orders, as a script would be that repeats a day from its files.
 again = Service("again", source="orders")
