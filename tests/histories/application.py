@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 from types import ModuleType
 
 from bothends import ForeignJson, Limit, Permanent, Retry, Service, Unavailable, event
+from tests.histories import trips
 from tests.histories.clock import DAY_S, HOUR_S
 
 MODULE = "histories_application"
@@ -68,6 +69,12 @@ class Release:
     keeps: bool = True
     suffix: str = ""
     """Ends the name of the function ``refund``."""
+    has_saga: bool = False
+
+    @property
+    def saga(self):
+        """Its full name. It is renamed together with ``orders``."""
+        return trips.RENAMED_SAGA if self.consumer("orders").is_renamed else trips.SAGA
 
     def consumer(self, first_name):
         return next((one for one in self.consumers if one.first_name == first_name), None)
@@ -113,6 +120,8 @@ def declare(release, urls, failures, runs):
             function.__qualname__ = handler + (release.suffix if handler == "refund" else "")
             consumer.handle(CLASS_OF[TYPE_OF[handler]])(function)
             consumer.on_dead(CLASS_OF[TYPE_OF[handler]])(_rejection(one.first_name))
+    if release.has_saga:
+        trips.declare(module, release.saga, failures, timedelta(seconds=INBOX_KEEP_S))
     return module
 
 

@@ -8,7 +8,7 @@ import time
 from enum import Enum
 
 from bothends.codecs import resent
-from tests.histories.application import INBOX_KEEP_S, TOPIC_OF, TYPE_OF
+from tests.histories.application import INBOX_KEEP_S, KEYS, TOPIC_OF, TYPE_OF
 from tests.histories.clock import DAY_S
 from tests.histories.ledger import effects_of
 
@@ -34,6 +34,9 @@ class Excuse(Enum):
     NOT_VERIFIED = "A consumer with `inbox=False`, `at_most_once=True` or `format=` answers for nothing"
     RESTORED = "| A consumer's database is restored | Recent effects are lost."
     RESTORED_UNDER_OTHER_CODE = "Later effects are gone."
+    UNANSWERED = "One that the broker loses is reported as unanswered, and cannot be resent."
+    DECIDED_ANEW = "But each race is decided anew, and operators' acts are lost."
+    FINISHED_AFTER_ALL = "An instance that had aborted can finish: the old answer to its undo then becomes a dead letter"
     RESET_BACKWARDS = "will be handled (not in the inbox)"
     WAITING_REPEAT = (
         "A repeat that a release without an inbox has parked still runs, once, when a later one turns the inbox on."
@@ -139,7 +142,7 @@ def _repeat(world, excuse, effects):
 
 
 def used(ledger):
-    return {*ledger.given_up.values(), *ledger.repeated_by}
+    return {*ledger.given_up.values(), *ledger.repeated_by, *ledger.trips_excused_by}
 
 
 def purged(world):
@@ -161,6 +164,8 @@ def erased(world, events, given_up):
     resent after a restore, nor to a handler of a later release."""
     there = world.effects()
     named = effects_of(given_up, TYPE_OF)
+    if trip := world.ledger.trips.get(KEYS[0]):
+        trip.start, trip.has_met_a_loss = None, True
     for event in events:
         event.is_kept = False
     world.ledger.given_up |= {
@@ -187,6 +192,29 @@ def restored_consumer(world, release_then):
     for handler in TYPE_OF:
         within_reach = _in_the_log(world, world.release.consumer_of(handler)) if world.ground.has_positions else kept
         _give_up(world, Excuse.RESTORED, effects_of([event for event in published if event not in within_reach], [handler]))
+
+
+def restored_trips(world, parts):
+    """Queues cannot be read again, and ``stock`` keeps no commands to resend."""
+    for trip in world.ledger.trips.values():
+        trip.restores += parts - {"broker"}
+        trip.has_met_a_loss |= not world.ground.has_positions or ("shop" in parts and not trip.sent)
+        if "stock" in parts:  # DECIDED_ANEW
+            trip.outcomes.add("finished")
+
+
+def uneven_trip(world, trip, *, has_finished_undone):
+    """Returns the rule by which this instance of the saga may be half done at the end, or None."""
+    if has_finished_undone:
+        said = str([world.read(listed, "list", "--consumer", world.release.saga) for listed in ("dead", "keys")])
+        return Excuse.FINISHED_AFTER_ALL if "stock" in trip.restores and "was undone before a restore" in said else None
+    if not trip.has_met_a_loss:
+        return None
+    if any(one["key"] == trip.key for one in world.read("sagas", "list", "--stuck")):
+        return Excuse.UNANSWERED
+    if trip.restores:
+        return Excuse.RESTORED
+    return None if trip.sent or (trip.start and trip.start.can_be_resent()) else Excuse.NOT_KEPT
 
 
 def _absent(world, consumers):

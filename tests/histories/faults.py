@@ -14,6 +14,8 @@ KINDS = {
     "stranded": "messages still wait for a system that has come back, or have become dead letters",
     "not_erased": "a table has a key that `erase` has called erased",
     "not_rejected": "a handler has made a dead letter, and its `on_dead` has no effect",
+    "wrong_end": "an instance of a saga has ended twice, or in a way for which it had no cause",
+    "half_done": "an instance of a saga has neither finished with all its effects, nor aborted and undone them",
     "crash": "a command, a relay or a worker has met an error that it did not expect, or hangs",
 }
 

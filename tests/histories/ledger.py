@@ -1,10 +1,12 @@
 """What a history knows without asking the product: the events, what became of them at the broker, and what was given up."""
 
+import json
 import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from bothends.codecs import manifests, resent
+from tests.histories import trips
 from tests.histories.application import KEYS, OUTBOX_KEEP_S, TOPIC_OF, TYPE_OF
 
 
@@ -56,6 +58,9 @@ class Ledger:
         """By a consumer's first name, when a release last gave it an inbox with the producer's ids."""
         self.has_had = defaultdict(set)
         """The handlers that each consumer has or had, by its first name."""
+        self.trips = {}
+        """The instances of the saga, by key."""
+        self.trips_excused_by = set()
         self.records = 0
         self.loses_events = self.loses_manifests = False
         self.keeps = True
@@ -68,6 +73,9 @@ class Ledger:
         self.records += 1
         if record.topic.endswith(manifests.SUFFIX):
             return
+        if record.topic in trips.TOPICS:
+            self._note_trip(record, is_lost)
+            return
         event = self.event_of(record)
         if event.published_s is None:
             event.published_s, event.is_kept = time.time(), self.keeps
@@ -75,6 +83,27 @@ class Ledger:
         if copy is not None and copy.resend == resent.RESTORE:  # the page that kept it is not in the backup
             event.has_waited_in_a_backup, event.is_kept = True, self.keeps
         event.is_lost |= is_lost
+
+    def _note_trip(self, record, is_lost):
+        if is_lost:
+            self._lose_messages_of_trips()
+        if record.topic == trips.STARTS:
+            trip = self.trips[record.key.decode()]
+            trip.start = trip.start or Event(trip.key, "wanted", 0, trip.key, time.time(), self.keeps)
+        elif record.topic == trips.COMMANDS:
+            label = record.key.decode()
+            self.trip_of(label).sent.add(label)
+        elif record.topic == trips.ENDS:
+            ends, id = self.trips[record.key.decode()].ends, dict(record.headers)["ce_id"]
+            ends.pop(id, None)
+            ends[id] = json.loads(record.value)["outcome"]
+
+    def _lose_messages_of_trips(self):
+        for trip in self.trips.values():
+            trip.has_met_a_loss = True
+
+    def trip_of(self, label):
+        return self.trips[label.rpartition("-")[0]]
 
     def event_of(self, record):
         return self.events[dict(record.headers)["ce_id"].decode()]
@@ -85,6 +114,7 @@ class Ledger:
     def lose(self, events):
         for event in events:
             event.is_lost = True
+            self._lose_messages_of_trips()
 
 
 def effects_of(events, handlers):

@@ -5,9 +5,10 @@ import logging
 import time
 from datetime import UTC, datetime
 
-from bothends import Limit
+from bothends import Limit, SagaContext
 from bothends.core.timers import Moment
 from bothends.service import Consumer
+from bothends.service.sagas import machine
 from bothends.stores.common.limits import LimitSteps
 from bothends.stores.common.lines import LineSteps
 from bothends.stores.common.timers import TimerSteps
@@ -132,6 +133,15 @@ def on_dead_is_not_called(world):
     world.start()
 
 
+def a_saga_forgets_its_undos(world):
+    machine._send_next_undo = lambda change: None
+
+
+def a_saga_ends_twice(world):
+    plain = SagaContext.finish
+    SagaContext.finish = lambda self, ended: plain(self, ended, ended)
+
+
 MISTAKES = {
     none: None,
     the_inbox_forgets: "doubled",
@@ -152,6 +162,8 @@ MISTAKES = {
     a_hastened_event_waits: "green",
     an_erasure_leaves_a_row: "not_erased",
     on_dead_is_not_called: "not_rejected",
+    a_saga_forgets_its_undos: "half_done",
+    a_saga_ends_twice: "wrong_end",
 }
 _SHOWN_BY = {
     a_limit_forgets_its_slots: "lift_limit",
@@ -164,6 +176,8 @@ _SHOWN_BY = {
     a_hastened_event_waits: "steer_delayed_events",
     an_erasure_leaves_a_row: "erase",
     on_dead_is_not_called: "failing_events",
+    a_saga_forgets_its_undos: "abort_saga",
+    a_saga_ends_twice: "saga_finishes",
 }
 """The step that follows a mistake, if it is not a reset."""
 

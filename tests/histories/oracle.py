@@ -15,7 +15,7 @@ from tests.histories.ledger import effects_of
 _SHOWN = 4
 _WITH_KEYS = {
     "shop": {"outbox": "key", "delayed": "key", "held": "key", "timers": "key"},
-    "stock": {"parked": "record_key", "dead_letters": "record_key", "blocked_keys": "key"},
+    "stock": {"parked": "record_key", "dead_letters": "record_key", "blocked_keys": "key", "sagas": "key"},
 }
 
 

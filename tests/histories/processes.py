@@ -14,25 +14,28 @@ _STOP_S = 600.0
 class Process:
     """Returns once its relay or all its workers are ready, or have stopped. Raises ConfigError if it cannot be assembled."""
 
-    def __init__(self, pace, role, service, *, member=0, adopt=False):
-        self._pace = pace
-        task = {"role": role, "service": service, "member": member, "adopt": adopt, "stop_timeout_s": _STOP_S}
-        self._threads = _complete(self._assemble(task))
-        self._threads.start()
-        pace.until(self._threads.is_ready)
+    def __init__(self, pace, role, services, *, member=0, adopt=False):
+        self._running = []
+        for service in services:
+            task = {"role": role, "service": service, "member": member, "adopt": adopt, "stop_timeout_s": _STOP_S}
+            context, threads = _complete(self._assemble(task))
+            self._running.append((context, threads))
+            threads.start()
+            pace.until(threads.is_ready)
 
     async def _assemble(self, task):
-        self._context = Assembly(load(MODULE), asyncio.Event()).threads(task)
-        return await self._context.__aenter__()
+        context = Assembly(load(MODULE), asyncio.Event()).threads(task)
+        return context, await context.__aenter__()
 
     @property
     def errors(self):
         """Why its relay or some of its workers have stopped, by their names."""
-        return {one.name: one.error for one in self._threads.components if one.error is not None}
+        return {one.name: one.error for _, threads in self._running for one in threads.components if one.error is not None}
 
     def stop(self):
-        assert self._threads.stop(_STOP_S), "a process does not stop"
-        _complete(self._context.__aexit__(None, None, None))
+        for context, threads in self._running:
+            assert threads.stop(_STOP_S), "a process does not stop"
+            _complete(context.__aexit__(None, None, None))
 
 
 def _complete(coroutine):

@@ -76,7 +76,9 @@ def mend_causes(world):
     world.failures.clear()
     for key in world.read("keys", "list"):
         if key["state"] in ("parked", "waiting"):
-            world.change("keys", "retry", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])
+            world.change(
+                "keys", "retry", key["key"] or key["message_id"], "--consumer", key["consumer"], "--topic", key["topic"]
+            )
 
 
 def redrive(world, letters):

@@ -7,6 +7,8 @@ import random
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.demo.lossy import LossyPublisher
+from bothends.runtime import assembly
+from bothends.system.runtime_dir import directory
 from tests.histories import application, commands
 
 _SETTINGS = {
@@ -15,7 +17,7 @@ _SETTINGS = {
     "BOTHENDS_LEASE_S": "60",  # longer than a few ticks
     "BOTHENDS_LOG_COUNTS_S": "0",
     "BOTHENDS_PURGE_INTERVAL_S": "300",
-    "BOTHENDS_SHOP_RUNTIME_DIR": os.devnull,  # no socket wakes the relay, so it only polls
+    "BOTHENDS_RUNTIME_DIR": os.devnull,  # no socket wakes a relay, so it only polls
 }
 _LINE_MAX = 300
 
@@ -27,6 +29,7 @@ def connect(*, ledger, note, crashed):
         del os.environ[name]
     os.environ.update(_SETTINGS)
     os.chdir("/")  # where no file has settings
+    assembly.directory = lambda _: directory(None)  # workers need a real one
     random.seed(0)
     commands.speed_up()
     for kind in (LogBroker, QueueBroker):

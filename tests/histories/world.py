@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from bothends import ConfigError
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from tests.histories import application, commands, excuses, wiring
+from tests.histories import application, commands, excuses, trips, wiring
 from tests.histories.application import CLASS_OF, KEYS, REJECTIONS, TABLES, TOPIC_OF, Release
 from tests.histories.faults import Fault
 from tests.histories.ledger import Event, Ledger
@@ -20,6 +20,11 @@ _ROUNDING_S = 0.001
 _IDLE_SETTLES, _WAITING_SETTLES_MAX = 3, 100
 _START_S = 3
 """How long a process takes to start."""
+
+
+def _without_saga(rows):
+    """``trip_oracle.py`` judges the saga and its receiver."""
+    return [row for row in rows if row["consumer"] not in trips.CONSUMERS]
 
 
 class World:
@@ -42,7 +47,7 @@ class World:
         self.declare(self.release)
         self.run("schema", "apply")
         self.run("topics", "create")
-        for service, table in (*TABLES.items(), ("stock", REJECTIONS)):
+        for service, table in (*TABLES.items(), ("stock", REJECTIONS), ("shop", trips.BOOKINGS)):
             self.sql(service, f"create table {table}")
 
     def note(self, line):
@@ -71,16 +76,17 @@ class World:
         return document
 
     def missing(self):
-        return self.read("missing", "list", "--service", "stock", "--limit", "10000")
+        found = self.read("missing", "list", "--service", "stock", "--limit", "10000")
+        return found | {part: _without_saga(found[part]) for part in ("events", "verified")}
 
     def dead_letters(self, *filters):
-        return self.read("dead", "list", "--service", "stock", "--limit", "10000", *filters)
+        return _without_saga(self.read("dead", "list", "--service", "stock", "--limit", "10000", *filters))
 
     def parked(self):
         """Returns the messages that wait in a consumer's database, each with its ``consumer`` and ``id``."""
         return [
             {"consumer": key["consumer"], "id": message["id"]}
-            for key in self.read("keys", "list")
+            for key in _without_saga(self.read("keys", "list"))
             for message in self.read("keys", "show", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])[
                 "waiting"
             ]
@@ -194,7 +200,8 @@ class World:
     def new_process(self, role, *, member=0, adopt=False):
         self.note(f"$ bothends {role}{' --adopt' * adopt}")
         self.clock.forward(_START_S)
-        return Process(self.pace, role, "shop" if role == "relay" else "stock", member=member, adopt=adopt)
+        services = list(TABLES) if self.release.has_saga else ["shop" if role == "relay" else "stock"]
+        return Process(self.pace, role, services, member=member, adopt=adopt)
 
     def stop(self, *, relay=True, workers=True):
         if relay and self.relay is not None:

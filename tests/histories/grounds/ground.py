@@ -25,6 +25,7 @@ class Ground(ExitStack):
     def __init__(self, clock, pace, *, has_threads=False):
         """``has_threads``: real ones, which interrupt each other."""
         super().__init__()
+        self.topics = list(TOPICS)
         self.has_threads = has_threads
         self.clock, self.pace = clock, pace
 
@@ -48,7 +49,7 @@ class Ground(ExitStack):
 
     def trim(self, before_s):
         """Removes the records from before that time, and returns those of events."""
-        old = [record for record in self.records(TOPICS) if record.timestamp_ms < before_s * 1000]
+        old = [record for record in self.records(self.topics) if record.timestamp_ms < before_s * 1000]
         ends = {(record.origin.topic, record.origin.partition): record.origin.offset + 1 for record in old}
         with self.broker() as broker:
             for (topic, partition), end in ends.items():
@@ -61,5 +62,5 @@ class Ground(ExitStack):
 
     def delete_topics(self):
         with self.broker() as broker:
-            for topic in TOPICS:
+            for topic in self.topics:
                 broker.delete_topic(topic)

@@ -3,7 +3,7 @@
 import time
 from datetime import UTC, datetime
 
-from tests.histories import excuses, oracle, repairs
+from tests.histories import excuses, oracle, repairs, trips
 from tests.histories.application import KEYS
 from tests.histories.clock import MINUTE_S
 from tests.histories.steps.step import require, step
@@ -52,6 +52,14 @@ def _reset_chosen(world, to):
     require(world.ground.has_positions)
     with world.stopped(relay=False):
         reset(world, _chosen(world), to)
+        if to == "earliest":
+            reset_for_saga(world, world.release.saga, trips.RECEIVER)
+
+
+def reset_for_saga(world, *consumers):
+    if world.release.has_saga and world.ground.has_positions:
+        for consumer in consumers:
+            world.change("consumers", "reset", consumer, "--to", "earliest")
 
 
 def reset(world, consumer, to):
@@ -83,7 +91,9 @@ def skip(world):
     keys = [key for key in world.read("keys", "list") if key["state"] == "parked"]
     require(keys)
     for key in keys:
-        world.change("keys", "skip", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])
+        if key["consumer"] == trips.RECEIVER:
+            world.ledger.trip_of(key["key"]).outcomes.add("StepFailed")
+        world.change("keys", "skip", key["key"] or key["message_id"], "--consumer", key["consumer"], "--topic", key["topic"])
 
 
 @step

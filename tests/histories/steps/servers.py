@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import NamedTuple
 
-from tests.histories import excuses
+from tests.histories import excuses, trips
 from tests.histories.application import Release
 from tests.histories.steps import age, operators
 from tests.histories.steps.step import require, step
@@ -97,10 +97,22 @@ def restore(world, part, *, recovers=False, **how):
         excuses.restored_consumer(world, world.backup.release)
     if parts == {"stock"}:
         _read_again(world)
+    excuses.restored_trips(world, parts)
+    if world.release.has_saga and world.ground.has_positions and "broker" not in parts:
+        _read_trips_again(world, part)
     if recovers:
         world.change("topics", "recover")
         operators.resend_unverified(world)
     world.start(adopt=True)
+
+
+def _read_trips_again(world, part):
+    release = world.backup.release
+    if not release.has_saga:  # else the reset is refused: "start it with `bothends work`"
+        release = world.release
+        world.start(relay=False, adopt=True)
+        world.stop()
+    operators.reset_for_saga(world, release.saga if part == "stock" else trips.RECEIVER)
 
 
 def _read_again(world):
