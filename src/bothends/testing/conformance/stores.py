@@ -31,6 +31,7 @@ from bothends.testing.conformance.operators import OperatorConformance, PurgeCon
 from bothends.testing.conformance.outboxes import OutboxConformance
 from bothends.testing.conformance.queues import QueueConformance
 from bothends.testing.conformance.relays import LeaseConformance, RowConformance
+from bothends.testing.conformance.sagas import SagaConformance
 from bothends.testing.conformance.sequences import SequenceConformance
 from bothends.testing.conformance.sql_texts import SqlTextConformance
 from bothends.testing.conformance.timers import TimerConformance
@@ -56,6 +57,7 @@ class StoreConformance(
     TimerConformance,
     LimitConformance,
     ErasureConformance,
+    SagaConformance,
 ):
     """The tests that every store must pass. The docstring of a test says what its failure means for users."""
 

@@ -1,0 +1,122 @@
+"""Tests of the instances of sagas. Part of ``StoreConformance``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from bothends.core.sagas import Instance, Wait
+from bothends.stores.common import sagas
+from bothends.stores.common.sagas import SagaRow
+from bothends.stores.operations import purge_rows, saga_phases, saga_rows
+from bothends.testing.conformance.bench import Bench, Work, concerns, message, waiting
+
+__all__ = ["SagaConformance"]
+
+_HOUR_S = 3_600.0
+_FINISHED = Instance("finished")
+
+
+def _due_in(hours: float) -> Instance:
+    return Instance("running", waits=(Wait("wait#1", ("approved",), hours * _HOUR_S),))
+
+
+def _save(work: Work, consumer: int, key: str, instance: Instance) -> SagaRow:
+    """Inside. A new instance's id is ``id-KEY``."""
+    row = work.do(sagas.lock_or_add(work.store.admin, consumer, key, f"id-{key}"))
+    row.record.instance = instance
+    work.do(sagas.save(work.store.admin, row))
+    return row
+
+
+def _add(work: Work, consumer: int, **instances: Instance) -> None:
+    with work.transaction():
+        for key, instance in instances.items():
+            _save(work, consumer, key, instance)
+
+
+def _keys(work: Work, consumer: int, selection: saga_rows.Selection) -> list[str]:
+    return [row.key for row in work.do(saga_rows.page(work.store.admin, consumer, selection, "", 10))]
+
+
+class SagaConformance(Bench):
+    """Tests of the table ``sagas``, whose statements all stores share."""
+
+    def test_an_instance_is_found_by_its_key_and_by_its_id(self, work: Work, consumer: int) -> None:
+        """Fails: a second event starts an instance anew, or an answer misses its instance or reaches another saga's."""
+        admin = work.store.admin
+        with work.transaction():
+            saved = _save(work, consumer, "käse", _due_in(1))
+        for steps in (sagas.lock_or_add(admin, consumer, "käse", "other"), sagas.lock_by_id(admin, consumer, saved.id)):
+            row = work.transact(steps)
+            assert row is not None
+            assert row._replace(age_s=0) == saved._replace(age_s=0)
+        assert work.transact(sagas.lock_by_id(admin, consumer + 1, saved.id)) is None
+
+    def test_deadlines_are_due_in_order_until_they_are_postponed(self, work: Work, consumer: int) -> None:
+        """Fails: a deadline fires early, never, or again without a pause."""
+        admin = work.store.admin
+        _add(work, consumer, a=_due_in(2), b=_due_in(4), c=_due_in(1), d=_FINISHED)
+        assert work.do(sagas.find_due(admin, [consumer])) == {}
+        self.forward(work, 3 * _HOUR_S)
+        now_s = work.do(sagas.find_due(admin, [consumer]))[consumer]
+        with work.transaction():
+            rows = work.do(sagas.lock_due(admin, consumer, now_s, 10))
+            for row in rows:
+                work.do(sagas.postpone(admin, row, row.age_s + _HOUR_S))
+        assert [row.key for row in rows] == ["c", "a"]
+        assert work.do(sagas.find_due(admin, [consumer])) == {}
+
+    def test_a_saga_reads_all_its_parked_messages_in_pages(self, work: Work, consumer: int) -> None:
+        """Fails: a deadline overtakes an answer that is parked."""
+        self.park(work, consumer, *map(message, "cab"))
+        first = work.do(sagas.read_parked(work.store.admin, consumer, None, 2))
+        second = work.do(sagas.read_parked(work.store.admin, consumer, first[-1], 2))
+        assert [one.id for one in first + second] == ["a", "b", "c"]
+
+    def test_open_and_stuck_instances_are_counted_and_listed(self, work: Work, consumer: int) -> None:
+        """Fails: ``health``, ``sagas list`` or the dashboard hides an instance that needs a person."""
+        admin = work.store.admin
+        _add(work, consumer, a=_FINISHED, b=_due_in(4), c=_due_in(1))
+        self.forward(work, 2 * _HOUR_S)
+        assert work.do(saga_rows.count_open(admin, consumer)) == 2
+        assert work.do(saga_rows.count_troubles(admin, consumer)) == {"overdue": 1}
+        assert work.do(saga_phases.count_phases(admin, consumer, closed=False)) == ({"approved": 2}, False)
+        assert len(work.do(saga_phases.sample_paths(admin, consumer))) == 3
+        expected: dict[saga_rows.Selection, str] = {"all": "abc", "open": "bc", "stuck": "c"}
+        for selection, keys in expected.items():
+            listed = work.do(saga_phases.list_instances(admin, consumer, selection, b"", 10))
+            assert [one.key.decode() for one in listed] == _keys(work, consumer, selection) == list(keys)
+
+    def test_no_running_instance_is_erased_or_purged(self, work: Work, consumer: int) -> None:
+        """Fails: the steps of an instance are never undone, or closed instances stay for ever."""
+        admin = work.store.admin
+        _add(work, consumer, old=_FINISHED, running=_due_in(4))
+        self.forward(work, 2 * _HOUR_S)
+        _add(work, consumer, erased=_FINISHED, new=_FINISHED)
+        assert work.do(saga_rows.find_open(admin, ["id-old", "id-running"])) == [(consumer, "id-running")]
+        with work.transaction():
+            for key in (b"erased", b"running"):
+                work.do(saga_rows.delete(admin, consumer, key))
+            work.connection.execute(admin.change("update {s}.consumers set purged_until = {unix} - :by", by=_HOUR_S))
+            assert work.do(purge_rows.delete_sagas(admin, 10, consumer=consumer)) == 1
+        assert _keys(work, consumer, "all") == ["new", "running"]
+
+    @concerns(many_writers=True)
+    def test_a_second_message_waits_for_a_new_instance(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
+        """Fails: two events of one key each start an instance, or one overwrites what the other has done."""
+        other = workers()
+        work.connection.begin()
+        saved = _save(work, consumer, "a", _FINISHED)
+        with waiting(other, lambda: other.transact(sagas.lock_or_add(other.store.admin, consumer, "a", "other"))) as second:
+            work.connection.commit()
+        assert (second.result().id, second.result().record) == (saved.id, saved.record)
+
+    @concerns(many_writers=True)
+    def test_deadlines_pass_an_instance_that_is_locked(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
+        """Fails: one handler stops all deadlines, or a deadline fires while its answer is being handled."""
+        admin = work.store.admin
+        _add(work, consumer, answered=_due_in(-1), free=_due_in(-1))
+        now_s = work.do(sagas.find_due(admin, [consumer]))[consumer]
+        with work.transaction():
+            work.do(sagas.lock_by_id(admin, consumer, "id-answered"))
+            assert [row.key for row in workers().transact(sagas.lock_due(admin, consumer, now_s, 10))] == ["free"]
