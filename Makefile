@@ -18,7 +18,7 @@ DEMO_EXTRAS := postgresql,kafka,redis,rabbitmq,sqs,pubsub,servicebus,mqtt,web
 PG ?= 15
 MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key provider drop delay half-close stop leader full-disk clock slot server \
-	promote requests loops imports timers documents redis-flushed topic-deleted mosquitto-killed
+	promote requests loops imports timers documents redis-flushed topic-deleted mosquitto-killed sagas-kafka sagas-sqs sagas-mqtt
 
 .PHONY: help env demo marketplace test test-changed test-all areas costs planted prepared compiled versions newest models histories histories-postgresql lint format types imports budgets docs pictures check bench bench-peers prove soak services services-down release lock clean
 
