@@ -1,5 +1,5 @@
 import json
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -8,6 +8,8 @@ from bothends.brokers.contract import Outgoing
 from bothends.codecs.json import encode
 from bothends.events import describe
 from bothends.ids import uuid7
+from bothends.stores import open_store
+from bothends.stores.common.sagas import COLUMNS, row_of
 from bothends.testing import Harness
 from bothends.testing.relay_driver import records_of
 from tests.sagas.trips import Ended, Free, declare
@@ -49,6 +51,12 @@ class World:
         publisher.send(1, [Outgoing(asked["ce_replyto"].decode(), None, encode(answer), headers)])
         publisher.close(HANG_S)
         self.settle()
+
+    def steps(self):
+        store = open_store(self.url)
+        with closing(store.connect()) as connection:
+            [row] = connection.execute(store.admin.sql(f"select {COLUMNS} from {{s}}.sagas")).rows
+        return row_of(row).record.instance.steps
 
     @property
     def freed(self):

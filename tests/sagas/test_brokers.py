@@ -186,3 +186,20 @@ def test_money_and_stock_add_up_although_every_service_is_killed(here: Deploymen
         ) == here.sql(f"select number, {step} from orders join ends using (number) where outcome = 'confirmed' order by 1")
     assert not here.sql("select number, step, amount from ledger group by 1, 2, 3 having count(*) > 1")
     assert (here.count("{s}.dead_letters"), here.count("{s}.parked")) == (0, 0)
+
+
+@on("postgresql")
+async def test_commands_deadlines_and_undos_go_as_messages_of_the_log(
+    here: Deployment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("BOTHENDS_RELAY_SOURCE", "message")
+    here = Deployment(*here.arguments)
+    async with running(here.orders), running(here.payments, relay=False):
+        await _reach(here, 1, "pg_replication_slots where database = current_database() and active")
+        here.place(_PAID[:1])
+        await _reach(here, 1, "(select from {s}.sagas where phase = 'stock.take' union select from {s}.dead_letters) found")
+        assert here.sql("select error from {s}.dead_letters") == []
+        here.sql("update {s}.sagas set started = started - 7200, fire_at = fire_at - 7200")
+        await _reach(here, 1, "ends")
+        await _reach(here, 2, "ledger")
+    assert (here.sql("select sum(amount) from ledger"), here.count("{s}.outbox")) == ([(0,)], 0)

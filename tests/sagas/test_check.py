@@ -1,7 +1,9 @@
 """The search over a saga's states, and the machine's own promise on which its shortcuts rest."""
 
+import functools
 import itertools
 
+import pydantic
 import pytest
 
 from bothends import Service
@@ -23,6 +25,7 @@ MISTAKES = {
     "same undo": ({"samples": [Wanted("t", "aa"), Cancelled("t")]}, "SAGA_UNDO", "the same part.free"),
     "endless": ({"booked": lambda e, s: s.send(Book("a"), undo=None)}, "SAGA_NEVER_ENDS", "for ever"),
     "impure": ({"failed": lambda e, s: s.abort(Ended(s.key, str(next(COUNTER))))}, "SAGA_IMPURE", "two runs differ"),
+    "no field": ({"cancelled": lambda e, s: setattr(s.state, "cents", 5)}, "SAGA_IMPURE", "cents is no field"),
     "overtaken": (
         {"booked": lambda e, s: s.expect(Cancelled, within=HOUR), "cancelled": lambda e, s: None},
         "SAGA_NEVER_ENDS",
@@ -100,3 +103,19 @@ def test_the_repeated_answer_to_a_copy_of_a_command_is_no_harm():
     agency.consumer("parts").handle(Book)(lambda command, ctx: ctx.reply(Booked()))
     report = explore([declare()[0], agency], [Wanted("t", "a")], budget=40)
     assert report.ok, str(report)
+
+
+def test_a_private_attribute_is_a_finding_unless_reading_the_state_brings_it_back():
+    class State(pydantic.BaseModel):
+        email: str = ""
+        _cents: int = 0
+        _marker: object = pydantic.PrivateAttr(default_factory=object)
+
+        @functools.cached_property
+        def domain(self):
+            return self.email.partition("@")[2]
+
+    report = explore_saga(declare(state=State, cancelled=lambda e, s: s.abort(Ended(s.key, s.state.domain)))[1])
+    assert report, str(report)
+    report = explore_saga(declare(state=State, cancelled=lambda e, s: setattr(s.state, "_cents", 5))[1])
+    assert "_cents is no field" in str(report)

@@ -2,7 +2,9 @@
 
 from dataclasses import dataclass
 
-from bothends import Permanent, Service, event, upcast
+import pytest
+
+from bothends import ConfigError, Permanent, Service, event, upcast
 from bothends.codecs.cloudevents import from_record
 from bothends.ids import derived_id
 from bothends.service.sagas.machine import CARRIED_OUT
@@ -116,3 +118,35 @@ def test_a_deadline_that_had_no_effect_fires_again(world):
     assert len(world.h.advance(HOUR).settle().dead) == 1
     world.deploy().h.advance(HOUR).settle()
     assert world.ended == ["TimedOut"]
+
+
+def test_a_receivers_own_reason_never_says_whether_a_step_had_its_effect(world):
+    def book(command, ctx):
+        if reason := {"b": "no_reply", "c": "dropped", "d": "discarded"}.get(command.part):
+            raise Permanent("the hotel says so", reason=reason)
+        ctx.reply(Booked())
+
+    def free(command):
+        raise Permanent("the bank is silent", reason="no_reply")
+
+    agency = Service("agency")
+    parts = agency.consumer("parts")
+    parts.handle(Book)(book)
+    parts.handle(Free)(free)
+    world.deploy(agency).add(Wanted("t", "abcd"))
+    assert [(step.status, step.trouble) for step in world.steps()] == [("undoing", "undo_failed"), *[("failed", None)] * 3]
+
+
+def test_state_that_is_no_field_is_logged_and_an_old_context_is_refused(world, caplog):
+    contexts = []
+
+    def start(e, s):
+        contexts.append(s)
+        s.state.cents = 500
+        s.expect(Cancelled)
+
+    world.deploy(start=start).add(Wanted("t"))
+    assert "saga_state_not_stored" in caplog.text
+    for call in (lambda s: s.emit(Ended("t", "late")), lambda s: s.abort()):
+        with pytest.raises(ConfigError, match="after its handler has returned"):
+            call(contexts[0])

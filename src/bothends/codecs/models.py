@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from datetime import datetime
 from decimal import Decimal
 from enum import Enum
+from functools import cached_property
 from typing import Any
 
 import msgspec
@@ -157,10 +158,18 @@ def _mentions(schema: Any, sought: Callable[[dict[str, Any]], bool]) -> bool:
     return False
 
 
+def _values_of(model: BaseModel) -> dict[str, Any]:
+    """Leaves out cached properties, which lie among the fields once they have been read."""
+    cls, values = type(model), model.__dict__
+    if len(values) == len(cls.model_fields):
+        return values
+    return {name: value for name, value in values.items() if not isinstance(getattr(cls, name, None), cached_property)}
+
+
 def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
     """Values that pydantic would write, but not as they are."""
     if isinstance(value, BaseModel):
-        for name, item in value.__dict__.items():
+        for name, item in _values_of(value).items():
             yield from _refused(item, f"{path}.{name}")
     elif isinstance(value, dict):
         for name, item in value.items():
@@ -189,10 +198,10 @@ def _difference(value: Any, back: Any, path: str, others: bool) -> str | None:
     if type(value) is not type(back):
         return None if others and _stands_for(value, back) else path
     if isinstance(value, BaseModel):
-        fields = value.__dict__
+        fields = _values_of(value)
         if value.model_config.get("use_enum_values"):  # it does not apply to defaults
             fields = {k: v.value if isinstance(v, Enum) and v is not back.__dict__.get(k) else v for k, v in fields.items()}
-        place = _difference(fields, back.__dict__, path, others)
+        place = _difference(fields, _values_of(back), path, others)
         return place if place is not None else _difference(value.__pydantic_extra__, back.__pydantic_extra__, path, others)
     if _equal(value, back):
         return None

@@ -11,6 +11,7 @@ from bothends.events import event, is_topic
 
 __all__ = [
     "DEADLINE",
+    "DISCARDED_LETTER",
     "FAILED",
     "REPLY_QUEUE",
     "REPLY_TO",
@@ -20,6 +21,7 @@ __all__ = [
     "WAITING",
     "Failed",
     "Reply",
+    "dead_letter_failure",
     "failure",
     "is_reply_queue",
     "is_reply_topic",
@@ -37,6 +39,10 @@ TO_QUEUES, REPLY_QUEUE = "queue:*", "ce_replyqueue"
 """The topic, in the outbox, of all replies to queues; and the header that names the queue."""
 FAILED = "bothends-request-failed"
 _OWN_QUEUE = re.compile(r"bothends-group\..*|(?!amq\.).*(-[0-9]{1,4}|\.about)", re.DOTALL)
+_ERRORS_SHOWN_TO_CALLER = frozenset({"Permanent", "Undecodable", "EffectNotAllowed", "RequestFailed"})
+"""Errors whose text a caller gets. Others may quote SQL parameters, or a URL with its password."""
+_HIDDEN_ERROR = "the receiver's dead letter has the error"
+DISCARDED_LETTER = "an operator has discarded the request"
 
 
 @event(FAILED)
@@ -45,6 +51,12 @@ class Failed(msgspec.Struct):
 
     reason: str
     error: str
+
+    @property
+    def is_of_dead_letter(self) -> bool:
+        """Whether the receiver's handler has failed. It may then have chosen any ``reason``, and have had any effect. Receivers
+        of all releases send these texts, so they must not change."""
+        return self.error in (_HIDDEN_ERROR, DISCARDED_LETTER) or self.error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER
 
 
 class Reply(NamedTuple):
@@ -56,6 +68,10 @@ class Reply(NamedTuple):
 
 def failure(reason: str, error: str) -> Reply:
     return Reply(FAILED, 1, msgspec.json.encode(Failed(reason, error)), "application/json")
+
+
+def dead_letter_failure(reason: str, error: str) -> Reply:
+    return failure(reason, error if error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER else _HIDDEN_ERROR)
 
 
 def is_reply_queue(name: str) -> bool:

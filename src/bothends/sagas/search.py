@@ -176,6 +176,10 @@ class _Search:
         following = Visit(reached, visit, move, change, _view_of(reached), visit.depth + 1)
         if again != change:
             self._report("impure", f"two runs differ when {move.text}", following)
+        elif change.lost:
+            self._report(
+                "impure", f"{change.lost[0]} is no field of the state, and is not stored; declare it with a type", following
+            )
         elif change.handled and (why := _explain_double_undo(reached)) is not None:
             self._report("undo", why, following)
         elif (missed := self._find_missed_event(following)) is not None:

@@ -222,7 +222,7 @@ class Cause(enum.Enum):
     )
     SAGA_IMPURE = (
         "the saga depends on more than its state and its message",
-        "leave clocks, random values and other systems to the receiver of a command",
+        "remember values in fields of the state, and leave clocks, random values and other systems to a command's receiver",
     )
     SAGA_INVARIANT = (
         "the saga can end in a way that its invariant forbids",

@@ -137,7 +137,7 @@ def summary(report: Report) -> str:
         found += f", {len(report.accepted)} accepted"
     how = f"{report.boundaries} boundaries, {report.runs} runs, depth {report.depth}, seed {report.seed}"
     if report.states is not None:
-        how = f"a saga: {report.states} states, {report.runs} runs"
+        how = f"a saga: {_counted(report.states, 'state')}, {_counted(report.runs, 'run')}"
     cut = "" if report.complete else "; the budget was used up before everything was tried"
     return f"{report.name}: {found} ({how}){cut}"
 

@@ -158,11 +158,10 @@ class HandlerScope:
             event,
             source=outbox.source,
             default_topic=f"{consumer.service.name}.events",
-            derived_id=derived_id(message.source, message.id, self.runner.config.id_name, ordinal),
             causation_id=message.id,
             repeated_headers=outbox.repeated_headers,
             format=outbox.format,
-            **arguments,
+            **{"derived_id": derived_id(message.source, message.id, self.runner.config.id_name, ordinal), **arguments},
         )
         outbox.check(made)
         if (spans := traces.active()) is not None:

@@ -11,13 +11,13 @@ import msgspec
 
 from bothends.asking.reply_rows import is_over, reply_row
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.codecs.requests import DEADLINE, REPLY_TO, WAITING, Failed, Reply, failure
+from bothends.codecs.requests import DEADLINE, DISCARDED_LETTER, REPLY_TO, WAITING, Failed, Reply, dead_letter_failure, failure
 from bothends.core.states import InboxState, Outcome
 from bothends.events import describe
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer, Handler
-from bothends.stores.replies import read_failure, read_state, record_deadline, store_reply
+from bothends.stores.replies import RequestState, read_failure, read_states, record_deadline, store_reply
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -27,8 +27,6 @@ __all__ = ["EXPIRED", "ReplyRow", "expire", "expire_unless_begun", "send_replies
 _log = logs.get("worker")
 _NO_REPLY = failure("no_reply", "the command was carried out, but its handler gave no answer: call ctx.reply before it returns")
 _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of the command; send a newer one")
-_ERRORS_SHOWN_TO_CALLER = frozenset({"Permanent", "Undecodable", "EffectNotAllowed", "RequestFailed"})
-"""Errors whose text a caller gets. Others may quote SQL parameters, or a URL with its password."""
 
 
 class ReplyRow(OutboxRow, frozen=True):
@@ -54,16 +52,15 @@ def send_replies(
 ) -> Steps[None]:
     """Adds a reply to the outbox for each request that this transaction settles. ``letters`` are its dead letters. Must run
     after its other writes."""
-    dead = {delivery: _build_failure_reply(stored.reason, stored.error) for delivery, stored in letters.items()}
+    dead = {delivery: dead_letter_failure(stored.reason, stored.error) for delivery, stored in letters.items()}
+    requests = [delivery for delivery, outcome in outcomes if outcome is not Outcome.PARKED and _is_request(delivery)]
+    names = [delivery.name for delivery in requests if delivery not in dead]
+    states = (yield from read_states(config.store.admin, config.number, names)) if names else {}
     rows = []
-    for delivery, outcome in outcomes:
+    for delivery in requests:
         headers = dict(delivery.record.headers)
-        ignored = delivery.decoded is DecodeResult.IGNORE
-        is_request = not ignored if delivery.handler is None else delivery.handler.event.command
-        if REPLY_TO not in headers or not is_request or outcome is Outcome.PARKED:
-            continue
-        reply = dead.get(delivery) or (yield from _read_stored_reply(config, delivery))
-        if ignored and reply in (None, _NO_REPLY):
+        reply = dead.get(delivery) or (yield from _read_stored_reply(config, delivery, states.get(delivery.name)))
+        if delivery.decoded is DecodeResult.IGNORE and reply in (None, _NO_REPLY):
             reply = _DROPPED
         if reply is None:
             continue
@@ -75,23 +72,20 @@ def send_replies(
         yield from config.outbox.add(rows)
 
 
-def _build_failure_reply(reason: str, error: str) -> Reply:
-    return failure(
-        reason, error if error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER else "the receiver's dead letter has the error"
-    )
+def _is_request(delivery: Delivery) -> bool:
+    is_command = delivery.decoded is not DecodeResult.IGNORE if delivery.handler is None else delivery.handler.event.command
+    return is_command and REPLY_TO in dict(delivery.record.headers)
 
 
-def _read_stored_reply(config: ConsumerView, delivery: Delivery) -> Steps[Reply | None]:
+def _read_stored_reply(config: ConsumerView, delivery: Delivery, found: RequestState | None) -> Steps[Reply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
-    admin = config.store.admin
-    found = yield from read_state(admin, config.number, delivery.name)
     if found is None or found.state == InboxState.PARKED.value:
         return None
     if found.state != InboxState.PROCESSED.value:
-        letter = yield from read_failure(admin, config.number, delivery.name)
+        letter = yield from read_failure(config.store.admin, config.number, delivery.name)
         if letter is None:
-            return failure("discarded", "an operator has discarded the request")
-        return _build_failure_reply(letter.reason, letter.error)
+            return failure("discarded", DISCARDED_LETTER)
+        return dead_letter_failure(letter.reason, letter.error)
     try:
         return _NO_REPLY if found.result is None else msgspec.msgpack.decode(found.result, type=Reply)
     except msgspec.DecodeError:  # a result of ``inbox.add``, which is no reply

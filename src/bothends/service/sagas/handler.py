@@ -67,6 +67,8 @@ def handle(saga: Definition, value: object, ctx: Any) -> None:
     change = advance(saga, row.key, row.record.instance, signal, row.age_s)
     if change.note.startswith("ignored"):
         _log.warning("saga_event_ignored", effect=change.note)
+    if change.lost:
+        _log.warning("saga_state_not_stored", names=", ".join(change.lost), do="declare each as a field, with its type")
     for made in scope.own(store_change(saga, texts, row, change, message.id, scope._make_next_row)):
         scope._buffer_outbox_row(made)
 
@@ -115,5 +117,5 @@ def _make_outbox_row(saga: Definition, row: SagaRow, outgoing: Outgoing, make_ro
     options["correlation_id"] = row.record.correlation_id
     if outgoing.role == "emit":
         return replace(make_row(packed.body, options), strict=packed.strict)
-    made = make_row(packed.body, options | {"id": message_id(row.id, outgoing.step, outgoing.role)})
-    return replace(made, headers=[*made.headers, (REPLY_TO, saga.replies.encode())], given_id=False)
+    made = make_row(packed.body, options | {"derived_id": message_id(row.id, outgoing.step, outgoing.role)})
+    return replace(made, headers=[*made.headers, (REPLY_TO, saga.replies.encode())])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from bothends.codecs.casts import DROPPED
 from bothends.codecs.requests import Failed
@@ -14,7 +14,7 @@ from bothends.errors import ConfigError, Permanent
 from bothends.events import describe
 from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import Change, Outgoing, SagaContext
-from bothends.service.sagas.values import pack_state, pack_value, unpack, unpack_state
+from bothends.service.sagas.values import find_lost_attributes, pack_state, pack_value, unpack, unpack_state
 
 __all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "Answer", "Due", "Event", "Signal", "advance"]
 
@@ -53,8 +53,7 @@ def advance(saga: Definition, key: str, instance: Instance, signal: Signal, now_
             _take_event(saga, change, value)
             change.what = describe(type(value)).type
         case Answer(step, value, is_of_undo):
-            said = value.reason if isinstance(value, Failed) else describe(type(value)).type
-            change.what = f"{'undo of ' * is_of_undo}{step.name}: {'done' if said == CARRIED_OUT.reason else said}"
+            change.what = f"{'undo of ' * is_of_undo}{step.name}: {_describe_answer(value)}"
             (_take_answer_to_undo if is_of_undo else _take_answer)(saga, change, step, value)
         case Due(name):
             _time_out(saga, change, name)
@@ -66,6 +65,18 @@ def advance(saga: Definition, key: str, instance: Instance, signal: Signal, now_
                 change.abort()
     _send_next_undo(change)
     return change
+
+
+def _describe_answer(answer: object) -> str:
+    if not isinstance(answer, Failed):
+        return describe(type(answer)).type
+    return "done" if _status_after(answer) == "done" else answer.reason
+
+
+def _status_after(failure: Failed) -> Literal["done", "refused", "failed"]:
+    if failure.is_of_dead_letter:
+        return "failed"
+    return "done" if failure.reason == CARRIED_OUT.reason else "refused" if failure.reason in _FINAL else "failed"
 
 
 def _take_event(saga: Definition, change: Change, event: object) -> None:
@@ -103,7 +114,7 @@ def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -
     if isinstance(answer, Failed) and answer.reason in _UNKNOWN:
         change.update_step(step, trouble="outcome_unknown")
     elif isinstance(answer, Failed):
-        status = "done" if answer.reason == CARRIED_OUT.reason else "refused" if answer.reason in _FINAL else "failed"
+        status = _status_after(answer)
         # Replies have no order, so a failure may be older than the doubt.
         change.update_step(step, status=status, is_given_up=True, trouble=step.trouble if status == "failed" else None)
         if step.is_awaited:
@@ -126,7 +137,7 @@ def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: o
 
 def _is_carried_out(saga: Definition, command: str, answer: object) -> bool:
     if isinstance(answer, Failed):
-        return answer.reason == CARRIED_OUT.reason
+        return _status_after(answer) == "done"
     declared = saga.step_of(command)
     if type(answer) not in declared.done + declared.refused:
         raise ConfigError(
@@ -163,7 +174,11 @@ def _tell(saga: Definition, change: Change, message: object) -> None:
 def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any], object], message: object) -> None:
     before = change.instance.state
     context = SagaContext(saga, change, unpack_state(before, saga.state))
-    if (result := handler(message, context)) is not None:
+    try:
+        result = handler(message, context)
+    finally:
+        context._is_over = True
+    if result is not None:
         if inspect.iscoroutine(result):
             result.close()
         raise ConfigError(
@@ -171,7 +186,9 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
             f"would be lost; return nothing, and use s.state, s.send and s.emit"
         )
     change.handled.append(type(message))
-    change.update(state=pack_state(context.state, saga.state, before))
+    packed = pack_state(context.state, saga.state, before)
+    change.update(state=packed)
+    change.lost += find_lost_attributes(context.state, packed, saga.state)
 
 
 def _send_next_undo(change: Change) -> None:

@@ -40,6 +40,8 @@ class Change:
     note: str = ""
     handled: list[type[Any]] = field(default_factory=list)
     """The classes whose handlers have run."""
+    lost: list[str] = field(default_factory=list)
+    """The attributes that they have given the state, and that are not stored."""
 
     def update(self, **values: Any) -> None:
         self.instance = replace(self.instance, **values)
@@ -60,11 +62,12 @@ class SagaContext(Generic[S]):
 
     key: str
     state: S
-    __slots__ = ("_change", "_saga", "key", "state")
+    __slots__ = ("_change", "_is_over", "_saga", "key", "state")
 
     def __init__(self, saga: Definition, change: Change, state: S) -> None:
         self._saga = saga
         self._change = change
+        self._is_over = False
         self.key = change.key
         self.state = state
 
@@ -129,6 +132,7 @@ class SagaContext(Generic[S]):
 
     def emit(self, *events: object) -> None:
         """Publishes ``events``. Nothing awaits or undoes them. Raises ConfigError for a step's command."""
+        self._require_handler("emit")
         for event in events:
             packed = pack_outgoing(event, self._saga.service)
             if packed.type in self._saga.steps:
@@ -150,7 +154,12 @@ class SagaContext(Generic[S]):
         self.emit(*events)
         change.abort()
 
+    def _require_handler(self, call: str) -> None:
+        if self._is_over:
+            raise ConfigError(f"{call}() on a context after its handler has returned would be lost; use this handler's own `s`")
+
     def _require_running(self, call: str) -> Change:
+        self._require_handler(call)
         if (stage := self._change.instance.stage) != "running":
             raise ConfigError(f"{call}() after the instance has {stage}; return from the handler once it has ended it")
         return self._change

@@ -14,9 +14,10 @@ from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.events import EventType, describe
 from bothends.message import Message
 
-__all__ = ["find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
+__all__ = ["find_lost_attributes", "find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_FIELD_LISTS = ("__dataclass_fields__", "__struct_fields__", "model_fields")
 
 
 def pack_outgoing(message: object, service: str) -> Packed:
@@ -58,6 +59,22 @@ def pack_state(state: object, declared: EventType, before: Packed | None) -> Pac
     if before is None or before.body == packed.body or not (unknown := find_unknown_fields(before, declared)):
         return packed
     return msgspec.structs.replace(packed, body=msgspec.json.encode(unknown | _fields(packed.body)))
+
+
+def find_lost_attributes(state: object, packed: Packed, declared: EventType) -> list[str]:
+    """Returns the attributes that are no fields, unless reading brings them back, as it does a cached property. One that each
+    reading makes anew, such as a lock, is no loss either."""
+    fields = next((getattr(declared.cls, name) for name in _FIELD_LISTS if hasattr(declared.cls, name)), ())
+    attributes = getattr(state, "__dict__", {}) | (getattr(state, "__pydantic_private__", None) or {})
+    if not (others := sorted(attributes.keys() - set(fields))):
+        return []
+    first, second = unpack_state(packed, declared), unpack_state(packed, declared)
+    return [
+        name
+        for name in others
+        if not hasattr(first, name)
+        or ((getattr(first, name) == attributes[name]) is False and (getattr(first, name) == getattr(second, name)) is True)
+    ]
 
 
 def find_unknown_fields(state: Packed, declared: EventType) -> dict[str, msgspec.Raw]:
