@@ -5,13 +5,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.steps import Steps
 
-__all__ = ["RequestFailure", "RequestState", "read_failure", "read_states", "record_deadline", "store_reply"]
+__all__ = ["RequestFailure", "RequestState", "read_failure", "read_state", "record_deadline", "store_reply"]
 
 _ROW = "where consumer = :consumer and source = :source and id = :id"
 _OF_MESSAGE = "where consumer = :consumer and source = :source and message_id = :id"
@@ -43,15 +42,12 @@ def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: b
     )
 
 
-def read_states(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[dict[tuple[str, str], RequestState]]:
-    """Inside. Leaves out the requests that the inbox lacks."""
+def read_state(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[RequestState | None]:
+    """Inside. Returns None if the inbox lacks the request."""
     found = yield texts.sql(
-        "select source, id, cast(state as {type:text}), result from {s}.inbox where consumer = :consumer "
-        "and (id, source) in {names}",
-        consumer=consumer,
-        **texts.names(names),
+        f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
     )
-    return {(source, id): RequestState(state, result) for source, id, state, result in found.rows}
+    return RequestState(*found.rows[0]) if found.rows else None
 
 
 def read_failure(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:

@@ -80,7 +80,8 @@ class PendingWrites:
         if self.rows_added:
             yield from add_emitted(config, self.rows_added)
         if consumer.commands:
-            yield from send_replies(config, self.outcomes, {one: stored for one, dead, stored in self.stored if dead})
+            letters = {one: stored for one, dead, stored in self.stored if dead}
+            yield from send_replies(config, self.outcomes, letters, self.rows_added)
 
 
 def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:

@@ -1,5 +1,5 @@
-"""Answers requests. ``ctx.reply`` stores the reply in the request's inbox row. At the end of the transaction it is copied from
-there into the outbox, for the first delivery and for each copy alike."""
+"""Answers requests. ``ctx.reply`` stores the reply in the request's inbox row. At the end of the transaction it is added to
+the outbox. Each copy of the request gets it again, from that row."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from bothends.events import describe
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer, Handler
-from bothends.stores.replies import RequestState, read_failure, read_states, record_deadline, store_reply
+from bothends.stores.replies import read_failure, read_state, record_deadline, store_reply
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -35,12 +35,15 @@ class ReplyRow(OutboxRow, frozen=True):
 
     key_digest: bytes
 
+    def as_reply(self) -> Reply:
+        return Reply(self.type, self.version, self.body or b"", self.content_type)
+
 
 def store_replies(config: ConsumerView, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:
     """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
     for row in rows:
         if isinstance(row, ReplyRow):
-            encoded = msgspec.msgpack.encode(Reply(row.type, row.version, row.body or b"", row.content_type))
+            encoded = msgspec.msgpack.encode(row.as_reply())
             yield from store_reply(config.store.admin, config.number, (row.source, row.id), encoded, row.key_digest)
     return [row for row in rows if not isinstance(row, ReplyRow)]
 
@@ -49,18 +52,22 @@ def send_replies(
     config: ConsumerView,
     outcomes: Sequence[tuple[Delivery, Outcome]],
     letters: Mapping[Delivery, StoredMessage],
+    rows_added: Sequence[OutboxRow],
 ) -> Steps[None]:
     """Adds a reply to the outbox for each request that this transaction settles. ``letters`` are its dead letters. Must run
     after its other writes."""
     dead = {delivery: dead_letter_failure(stored.reason, stored.error) for delivery, stored in letters.items()}
-    requests = [delivery for delivery, outcome in outcomes if outcome is not Outcome.PARKED and _is_request(delivery)]
-    names = [delivery.name for delivery in requests if delivery not in dead]
-    states = (yield from read_states(config.store.admin, config.number, names)) if names else {}
+    given = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, ReplyRow)}
     rows = []
-    for delivery in requests:
+    for delivery, outcome in outcomes:
         headers = dict(delivery.record.headers)
-        reply = dead.get(delivery) or (yield from _read_stored_reply(config, delivery, states.get(delivery.name)))
-        if delivery.decoded is DecodeResult.IGNORE and reply in (None, _NO_REPLY):
+        ignored = delivery.decoded is DecodeResult.IGNORE
+        is_request = not ignored if delivery.handler is None else delivery.handler.event.command
+        if REPLY_TO not in headers or not is_request or outcome is Outcome.PARKED:
+            continue
+        reply = given.get(delivery.name) if outcome is Outcome.PROCESSED else dead.get(delivery)
+        reply = reply or (yield from _read_stored_reply(config, delivery))
+        if ignored and reply in (None, _NO_REPLY):
             reply = _DROPPED
         if reply is None:
             continue
@@ -72,17 +79,14 @@ def send_replies(
         yield from config.outbox.add(rows)
 
 
-def _is_request(delivery: Delivery) -> bool:
-    is_command = delivery.decoded is not DecodeResult.IGNORE if delivery.handler is None else delivery.handler.event.command
-    return is_command and REPLY_TO in dict(delivery.record.headers)
-
-
-def _read_stored_reply(config: ConsumerView, delivery: Delivery, found: RequestState | None) -> Steps[Reply | None]:
+def _read_stored_reply(config: ConsumerView, delivery: Delivery) -> Steps[Reply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
+    admin = config.store.admin
+    found = yield from read_state(admin, config.number, delivery.name)
     if found is None or found.state == InboxState.PARKED.value:
         return None
     if found.state != InboxState.PROCESSED.value:
-        letter = yield from read_failure(config.store.admin, config.number, delivery.name)
+        letter = yield from read_failure(admin, config.number, delivery.name)
         if letter is None:
             return failure("discarded", DISCARDED_LETTER)
         return dead_letter_failure(letter.reason, letter.error)
