@@ -8,8 +8,9 @@ from bothends import ConfigError, Permanent, Service, event, upcast
 from bothends.codecs.cloudevents import from_record
 from bothends.ids import derived_id
 from bothends.service.sagas.machine import CARRIED_OUT
+from bothends.stores.dialect import SqlTexts
 from bothends.testing.relay_driver import records_of
-from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort, join
+from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort, join, start
 
 
 def test_a_success_after_the_abort_is_undone_and_a_refusal_is_not(world):
@@ -140,13 +141,37 @@ def test_a_receivers_own_reason_never_says_whether_a_step_had_its_effect(world):
 def test_state_that_is_no_field_is_logged_and_an_old_context_is_refused(world, caplog):
     contexts = []
 
-    def start(e, s):
+    def remember(e, s):
         contexts.append(s)
         s.state.cents = 500
         s.expect(Cancelled)
 
-    world.deploy(start=start).add(Wanted("t"))
+    world.deploy(start=remember).add(Wanted("t"))
     assert "saga_state_not_stored" in caplog.text
     for call in (lambda s: s.emit(Ended("t", "late")), lambda s: s.abort()):
         with pytest.raises(ConfigError, match="after its handler has returned"):
             call(contexts[0])
+
+
+def test_a_batch_shares_its_statements_and_may_have_an_instance_twice(world, monkeypatch):
+    upserts, upsert = [], SqlTexts.upsert
+
+    def counted(texts, insert, **options):
+        upserts.append(insert)
+        return upsert(texts, insert, **options)
+
+    world.deploy()
+    monkeypatch.setattr(SqlTexts, "upsert", counted)
+    world.add(*(Wanted(key, part) for key in "abcdefgh" for part in (key, "z")))
+    assert sorted(one.part for one in world.h.published(Book)) == list("abcdefgh")
+    assert sum(".sagas" in text for text in upserts) == 2
+
+
+def test_a_handler_that_raises_in_a_batch_fails_only_its_own_message(world):
+    def start_or_raise(e, s):
+        start(e, s)
+        if s.key == "b":
+            raise Permanent("no such trip")
+
+    world.deploy(start=start_or_raise).add(*(Wanted(key, key) for key in "abc"))
+    assert (sorted(one.part for one in world.h.published(Book)), len(world.h.dead)) == (["a", "c"], 1)

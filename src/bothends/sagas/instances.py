@@ -14,9 +14,9 @@ from bothends.errors import BothendsError, ConfigError
 from bothends.repairs.audit import Actor, audit
 from bothends.repairs.errors import NotThere, Refused
 from bothends.service.sagas.definition import AbortRequested, Definition
-from bothends.service.sagas.handler import store_change
+from bothends.service.sagas.handler import record_change
 from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, Answer, Signal, advance
-from bothends.stores.common.sagas import SagaRow
+from bothends.stores.common.sagas import SagaRow, save
 from bothends.stores.operations import saga_rows
 from bothends.stores.steps import Steps
 
@@ -139,7 +139,9 @@ class Instances:
         except Exception as error:
             raise Refused(f"the saga's handler raises {type(error).__name__}; `bothends sagas check` shows where") from error
         change.note = "by an operator"
-        if made := (yield from store_change(saga, self._admin, row, change, "", self._receiver.declared.service.outbox._row)):
+        made = record_change(saga, row, change, "", self._receiver.declared.service.outbox._row)
+        yield from save(self._admin, [row])
+        if made:
             yield from self._receiver.outbox.add(made)
         return change.instance.status
 

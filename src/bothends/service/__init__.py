@@ -647,8 +647,8 @@ class Service:
         if definition.replies in (self.replies, *(one.own_topic for one in self.consumers.values())):
             raise ConfigError(f"saga {name}: {definition.replies} has the answers of others; give it a topic of its own")
         consumer = self.consumer(
-            name, owner=owner, runbook=runbook, retry=retry, start=start, aliases=aliases, inbox_keep=inbox_keep
-        )
+            name, owner=owner, runbook=runbook, retry=retry, start=start, aliases=aliases, inbox_keep=inbox_keep, concurrency=1
+        )  # pure handlers never wait, so more threads would only make batches smaller
         consumer.saga = definition
         consumer.own_topic = definition.replies
         return Saga(definition, consumer._register)

@@ -18,6 +18,14 @@ _KEY = {"consumer": "{full}", "topic": "'orders'", "keyed": "true", "key": "{key
 _RECORD = {"record_log": "''", "record_partition": "0", "record_offset": "g", "timestamp_ms": "0", "headers": "{empty}"}
 _MESSAGE = _KEY | _RECORD | {"position": "-g", "source": "'shop'", "type": "'t'", "hash": "{key}", "body": "{body}"}
 _NAME = {"consumer": "{full}", "source": "'shop'", "id": "'e' || g"}
+_INSTANCE = {
+    "consumer": "{saga}",
+    "key": "{key}",
+    "id": "'s' || g",
+    "record": "{empty_map}",
+    "started": "{unix}",
+    "status": "'running'",
+}
 
 DELAYED = _EVENT | {"seq": "-g", "lane": "g % 64", "deliver_at": "{in:month_s}"}
 ROWS = {
@@ -29,7 +37,9 @@ ROWS = {
         _EVENT | {"seq": "-1000000 + g", "lane": "g % 64", "state": "'unavailable'", "topic": "'deleted'"},
     ],
     "sagas": [
-        {"consumer": "{full}", "key": "{key}", "id": "'s' || g", "record": "{empty}", "started": "{unix}", "closed": "{unix}"}
+        _INSTANCE | {"key": "{closed_key}", "id": "'c' || g", "status": "'finished'", "closed": "{unix}"},
+        _INSTANCE | {"fire_at": "{unix} + :month_s", "alarm_at": "{unix} + :month_s", "trouble": "'overdue'"},
+        _INSTANCE | {"key": "{stuck_key}", "id": "'u' || g", "alarm_at": "g", "trouble": "'unanswered'"},
     ],
     "given_ids": [{"id": "'e' || g", "source": "'shop'"}],
     "kept": [
@@ -100,6 +110,8 @@ EXPIRED = [
         ("tasks", 0, {"id": "'waits' || random()", "check_at": "g"}),  # is looked at, and stays
         ("tasks", 0, {"id": "'lost' || g", "check_at": "g", "due": "g"}),
         ("tasks", 1, {"id": "'over' || g", "check_at": "g"}),
+        ("inbox", 0, {"consumer": "{saga}", "id": _OLD, "changed_at": "{ago:year_s}"}),  # instances go with these
+        ("sagas", 0, {"key": "{old_key}", "id": _OLD, "closed": "g"}),
         ("dropped", 0, {"id": _OLD, "at": "g"}),
     )
 ]
@@ -120,8 +132,10 @@ def add_rows(store, connection, table, columns, count, **values):
 
     values |= {
         "key": blob("'k' || g"),
+        **{f"{kind}_key": blob(f"'{kind}' || g") for kind in ("closed", "stuck", "old")},
         "body": blob(repr("x" * 100)),
         "empty": "x'90'" if store.dialect.name == "sqlite" else "decode('90', 'hex')",
+        "empty_map": "x'80'" if store.dialect.name == "sqlite" else "decode('80', 'hex')",
         "pages": blob("'[[1.0,' || :brace || '\"order.placed\":[\"lost' || g || '\"]' || :end || ']]'"),
     }
     listed = ", ".join(columns.values())

@@ -14,11 +14,13 @@ from urllib.parse import urlsplit
 
 from starlette.testclient import TestClient
 
-from bothends import Permanent, Retry, Service, command, event, running
+from bothends import Permanent, Retry, Service, StepFailed, TimedOut, command, event, running
 from bothends.app import of
 from bothends.runtime.purger import Purger
 from bothends.stores import open_store, schema
+from bothends.stores.operations import saga_rows
 from bothends.stores.operations.queries import counted
+from bothends.stores.steps import run
 from bothends.web.access import Access, User
 from bothends.web.backend import Backend
 from bothends.web.dashboard import Dashboard
@@ -45,6 +47,7 @@ _SHORT = QUICK | {
     "repairs.purge._BATCH_FIRST": 5,
     "admin.metrics._JOBS_MAX": 5,
     "worker.in_flight._LEASES_MAX": 4,
+    "sagas.deadline_thread.ROUND_S": 0.1,
     "web.backend.QUERY_S": HANG_S,
     "admin.metrics.WAIT_S": HANG_S,
 }
@@ -58,6 +61,7 @@ _LIVE = {
     if re.search(r"\blive = .*, true %}", (_TEMPLATES / f"{route.template}.html").read_text())
 }
 """The pages that renew themselves."""
+_SELECTIONS = ("open", "stuck", "all")
 _TOKEN = "anna-0123456789abcdef"
 
 
@@ -79,6 +83,36 @@ class Changed:
 @dataclass(frozen=True)
 class Price:
     key: str
+
+
+@event("trip.wanted", key="key", topic="trips")
+@dataclass(frozen=True)
+class Wanted:
+    key: str
+
+
+@command("trip.book", key="key", receiver="shop")
+@dataclass(frozen=True)
+class Book:
+    key: str
+
+
+@event("trip.booked")
+@dataclass(frozen=True)
+class Booked: ...
+
+
+@dataclass
+class Trip: ...
+
+
+def _add_saga(service):
+    """Each instance gets an answer, and then waits in vain for an event."""
+    trips = service.saga("trips", state=Trip, key="key", inbox_keep=timedelta(days=60))
+    trips.step(Book, done=Booked)
+    trips.starts(Wanted)(lambda wanted, s: s.send(Book(s.key), undo=None))
+    trips.on(Booked)(lambda booked, s: s.expect(Wanted, within=timedelta(seconds=0.01)))
+    trips.on(Wanted, StepFailed, TimedOut)(lambda cause, s: s.abort())
 
 
 class Shop:
@@ -110,7 +144,10 @@ class Shop:
             consumer = service.consumer(name, concurrency=1, retry=Retry(first_s=0.01), inbox_keep=timedelta(days=60))
             consumer.handle(Placed, effects=True)(self._placed(name))
             consumer.handle(Changed)(lambda change, ctx: None)
-        service.consumer("prices", concurrency=1).handle(Price)(lambda price, ctx: ctx.reply(Placed(price.key)))
+        prices = service.consumer("prices", concurrency=1)
+        prices.handle(Price)(lambda price, ctx: ctx.reply(Placed(price.key)))
+        prices.handle(Book)(lambda book, ctx: ctx.reply(Booked()))
+        _add_saga(service)
         service.job("job", every=timedelta(seconds=1))(lambda run, ctx: self._runs.update(["job"]))
         return service
 
@@ -157,6 +194,7 @@ class Shop:
                 service.outbox.add(connection.driver, Changed(f"{life} entity", version), id=f"{life} {version}")
             service.outbox.add(connection.driver, Placed(f"{life} later"), delay=timedelta(seconds=0.3), id=f"{life} later")
             service.timers.set(connection.driver, Placed(f"{life} timer"), name=life, after=timedelta(seconds=0.1))
+            service.outbox.add(connection.driver, Wanted(life))
             connection.commit()
             assert service.ask(Price(life), reply=Placed, timeout_s=HANG_S) == Placed(life)
             last = {
@@ -166,7 +204,17 @@ class Shop:
             listed = holds("coalesce((select listed from {s}.kept_topics where topic = 'orders'), 0)")
             heard = "(select count(distinct consumer) from {s}.sources where topic = 'orders' and number > :listed) = 2"
             until(lambda: holds(heard, listed=listed))
+            self._list_and_erase_instance(connection, holds("id from {s}.consumers where name = 'shop.trips'"), life.encode())
         until(lambda: self._purged and self._runs["job"] > jobs)
+
+    def _list_and_erase_instance(self, connection, saga, key):
+        """Sends the statements of `sagas list` and those that `erase` has for sagas. Its others read whole tables."""
+        admin = self.store.admin
+        until(lambda: (row := run(saga_rows.find(admin, saga, key), connection)) and row.record.instance.is_closed)
+        for selection in _SELECTIONS:
+            run(saga_rows.page(admin, saga, selection, "", COUNTED), connection)
+        run(saga_rows.find_open(admin, ["s1", "c1"]), connection)
+        run(saga_rows.delete(admin, saga, key), connection)
 
     def _look(self, service):
         """Asks for health and metrics, and follows the links of the pages that renew themselves."""
@@ -174,7 +222,7 @@ class Shop:
             client = TestClient(
                 Dashboard(backend, Access({_TOKEN: User("anna")})), headers={"authorization": f"Bearer {_TOKEN}"}
             )
-            links, seen = ["/", "/api/health", "/metrics"], set()
+            links, seen = ["/", "/api/health", "/metrics", *(f"/sagas?show={one}" for one in _SELECTIONS)], set()
             for link in links:
                 answer = client.get(link)
                 assert answer.status_code in ((200, 503) if link == "/api/health" else (200,)), (link, answer.text)

@@ -32,6 +32,7 @@ READ_WHOLE = {
     r"min\(since\)|^select number, null": "sum up a consumer's open manifests, and name the missing ones",
     r"owner_request, \S+held_at|strftime\(\S+ held_at": "no index has the state of held events, which the dashboard lists",
     r"^delete from \S+(resent_keys|redrive_jobs)": "no index has the age of these rows, which only operators' acts make",
+    r"key > \S+ and closed is null and alarm_at": "`sagas list --stuck` goes through the open instances by key",
 }
 """The statements that ``docs/reference/limits.md`` admits to read more, each with the reason."""
 READ_WHOLE_IF_GENERIC = r"limit p_most \+ 1|k.lease_until is not null"
@@ -39,6 +40,8 @@ READ_WHOLE_IF_GENERIC = r"limit p_most \+ 1|k.lease_until is not null"
 statistics, to renew leases."""
 OF_MEMBERS = ("with renewed as (update", "bothends_broker.ends(name)", "bothends_broker.owner(name")
 """Parts of the statements that all members of a process send together. The application must live long enough for them."""
+OF_SAGAS = ("sagas as g", "sagas where id ", "and fire_at <=", "sagas set fire_at", "order by id, position", "and closed < (")
+"""Parts of the statements of a saga's handler, its deadlines and its purge."""
 
 
 @contextmanager
@@ -52,7 +55,7 @@ def full_shop(database, broker):
         shop.live(relay_source="poll")
         ids = dict(shop.sql("select name, id from {s}.consumers"))
         [(origin,)] = shop.sql("select id from {s}.sources where consumer = :id", id=ids["shop.full"])
-        shop.numbers = {"full": ids["shop.full"], "job": ids["shop.job"], "origin": origin}
+        shop.numbers = {"full": ids["shop.full"], "job": ids["shop.job"], "saga": ids["shop.trips"], "origin": origin}
         with closing(shop.store.connect()) as connection:
             filling.fill(shop.store, connection, ROWS, **shop.numbers)
         yield shop
@@ -81,6 +84,7 @@ def too_costly(shop, monkeypatch, *excused, source="poll", **settings):
     worst = {one.text: one for one in sorted(reads, key=lambda one: (one.rows, one.steps))}
     unread = [table for table in filling.ROWS if not any(re.search(rf"[._]{table}\b", text) for text in worst)]
     assert unread == ["redrive_letters"], "only a redrive reads those"
+    assert [part for part in OF_SAGAS if not any(part in text for text in worst)] == []
     if shop.store.dialect.has_server:
         assert [part for part in OF_MEMBERS if not any(part in text for text in worst)] == []
     excuse = re.compile("|".join([*READ_WHOLE, *excused]))

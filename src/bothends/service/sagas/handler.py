@@ -1,9 +1,10 @@
-"""Handles a message for a saga: locks its instance, moves it, and stores it with the outgoing messages."""
+"""Handles messages for a saga: locks their instances, moves them, and stores them with the outgoing messages."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,11 +21,9 @@ from bothends.service.sagas.machine import Answer, Due, Event, Signal, advance
 from bothends.service.sagas.saga_context import Change, Outgoing
 from bothends.stores.common import sagas
 from bothends.stores.common.sagas import SagaRow
-from bothends.stores.dialect import SqlTexts
-from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["TIMELINE_MAX", "Deadline", "handle", "request_of", "store_change"]
+__all__ = ["TIMELINE_MAX", "Deadline", "handle", "record_change", "request_of"]
 
 TIMELINE_MAX = 200
 RECORD_BYTES_MAX = 8_000_000
@@ -39,38 +38,73 @@ class Deadline(Struct):
     name: str
 
 
+class _Arrival(NamedTuple):
+    """An answer or a deadline names its instance by ``id``. An event names it by ``key``, and would give it this ``id``."""
+
+    value: object
+    message: Message
+    key: str | None
+    id: str
+
+
 def request_of(message: Message) -> str:
     """Returns the id that ties an answer or a deadline to its step."""
     return message.extensions.get("requestid", message.id)
 
 
-def handle(saga: Definition, value: object, ctx: Any) -> None:
+def handle(saga: Definition, values: Sequence[object], ctx: Any) -> None:
+    """Is a batch handler. Several of the messages may belong to one instance."""
     scope = ctx._scope
     config = scope.runner.config
     texts = config.store.admin
-    message: Message = ctx.message
-    signal: Signal
-    if message.topic == saga.replies:
-        row = scope.own(sagas.lock_by_id(texts, config.number, instance_of(request_of(message))))
-        if row is None and isinstance(value, Deadline):
-            return
-        signal = Due(value.name) if isinstance(value, Deadline) else _match_answer(saga, row, request_of(message), value)
-    elif value is None or saga.is_answer(type(value)):  # a tombstone, or an answer that its sender has also published
-        return
-    else:
-        new_id = derived_id(message.source, message.id, config.id_name, -1)
-        row = scope.own(sagas.lock_or_add(texts, config.number, saga.key_of(value), new_id))
-        if row.record.instance.stage == "unstarted":  # so its start names it, in whatever order a replay reads the topics
-            row = row._replace(id=new_id)
-            row.record.correlation_id = message.correlation_id or message.id
-        signal = Event(value)
-    change = advance(saga, row.key, row.record.instance, signal, row.age_s)
+    arrivals = list(_address(saga, values, ctx.messages, config.id_name))
+    by_id = scope.own(sagas.lock_by_ids(texts, config.number, {one.id for one in arrivals if one.key is None}))
+    by_key = scope.own(sagas.lock_or_add(texts, config.number, {one.key: one.id for one in arrivals if one.key is not None}))
+    keys = {row.id: row.key for row in by_id}
+    rows = {row.key: row for row in by_id + by_key}
+    changed: dict[str, SagaRow] = {}
+    for value, message, key, id in arrivals:
+        signal: Signal
+        if key is None:
+            row = rows[keys[id]] if id in keys else None
+            if row is None and isinstance(value, Deadline):
+                continue
+            signal = Due(value.name) if isinstance(value, Deadline) else _match_answer(saga, row, request_of(message), value)
+        else:
+            row = rows[key]
+            if row.record.instance.stage == "unstarted":  # so its start names it, in whatever order a replay reads the topics
+                row = rows[key] = row._replace(id=id)
+                row.record.correlation_id = message.correlation_id or message.id
+            signal = Event(value)
+        assert row is not None
+        change = advance(saga, row.key, row.record.instance, signal, row.age_s)
+        if change.instance != row.record.instance or change.handled or change.note:
+            _warn(change, message)
+            changed[row.key] = row
+            for made in record_change(saga, row, change, message.id, partial(_make_caused_row, scope, message)):
+                scope._buffer_outbox_row(made)
+    scope.own(sagas.save(texts, changed.values()))
+
+
+def _address(saga: Definition, values: Sequence[object], messages: Sequence[Message], consumer: str) -> Iterator[_Arrival]:
+    """Leaves out tombstones, and answers that their sender has also published."""
+    for value, message in zip(values, messages, strict=True):
+        if message.topic == saga.replies:
+            yield _Arrival(value, message, None, instance_of(request_of(message)))
+        elif value is not None and not saga.is_answer(type(value)):
+            yield _Arrival(value, message, saga.key_of(value), derived_id(message.source, message.id, consumer, -1))
+
+
+def _warn(change: Change, message: Message) -> None:
     if change.note.startswith("ignored"):
-        _log.warning("saga_event_ignored", effect=change.note)
+        _log.warning("saga_event_ignored", id=message.id, effect=change.note)
     if change.lost:
         _log.warning("saga_state_not_stored", names=", ".join(change.lost), do="declare each as a field, with its type")
-    for made in scope.own(store_change(saga, texts, row, change, message.id, scope._make_next_row)):
-        scope._buffer_outbox_row(made)
+
+
+def _make_caused_row(scope: Any, cause: Message, body: object, options: dict[str, Any]) -> OutboxRow:
+    made: OutboxRow = scope._make_next_row(body, options | {"cause": cause})
+    return made
 
 
 def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: object) -> Answer:
@@ -92,20 +126,16 @@ def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: ob
     )
 
 
-def store_change(
-    saga: Definition, texts: SqlTexts, row: SagaRow, change: Change, cause: str, make_row: MakeRow
-) -> Steps[list[OutboxRow]]:
-    """Inside, with the row locked. Returns what must be added to the outbox. ``cause`` is the id of the message."""
+def record_change(saga: Definition, row: SagaRow, change: Change, cause: str, make_row: MakeRow) -> list[OutboxRow]:
+    """Changes the row's record, which the caller must save. Returns the rows for the outbox. ``cause`` is the message's id."""
     record = row.record
-    if change.instance == record.instance and not change.handled and not change.note:
-        return []
     made = [_make_outbox_row(saga, row, one, make_row) for one in change.outgoing]
     sent = tuple(one.message.type for one in change.outgoing if one.role != "emit")
     emitted = tuple(one.message.type for one in change.outgoing if one.role == "emit")
     record.instance = change.instance
     record.timeline.append(Entry(change.now_s, change.what, cause, change.instance.phase, sent, emitted, change.note))
     del record.timeline[1 : -(TIMELINE_MAX - 1)]
-    size = yield from sagas.save(texts, row)
+    size = sagas.size_of(record)
     if size > RECORD_BYTES_MAX and change.instance.stage in ("unstarted", "running"):
         raise InvalidEvent(f"the instance has {size} bytes, the limit is {RECORD_BYTES_MAX}; send references to large content")
     return made

@@ -152,12 +152,12 @@ class Saga(Generic[S]):
     def _subscribe(self, declared: EventType, owner: Callable[..., object]) -> None:
         """The consumer's handler is named after ``owner``, by which tools find the user's modules, and handlers that move."""
 
-        def function(value: object, ctx: object) -> None:
-            handle(self.definition, value, ctx)
+        def function(values: list[object], ctx: object) -> None:
+            handle(self.definition, values, ctx)
 
         function.__module__ = owner.__module__
         function.__qualname__ = name_of(owner)
-        self._register(Handler(declared, function, is_async=False, takes_context=True, effects=False))
+        self._register(Handler(declared, function, is_async=False, takes_context=True, effects=False, batch=True))
 
 
 def _classes(given: type[Any] | Sequence[type[Any]]) -> tuple[type[Any], ...]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -19,17 +19,19 @@ __all__ = [
     "SagaRecord",
     "SagaRow",
     "find_due",
-    "lock_by_id",
+    "lock_by_ids",
     "lock_due",
     "lock_or_add",
     "postpone",
     "read_parked",
     "row_of",
     "save",
+    "size_of",
 ]
 
 COLUMNS = "consumer, key, id, record, format, started, {unix} - started"
 _FORMAT = 1
+_VALUES_MAX = 32
 _ROW = "consumer = :consumer and key = :key"
 
 
@@ -48,6 +50,17 @@ class SagaRow(NamedTuple):
     age_s: float
 
 
+class _Saved(NamedTuple):
+    id: str
+    record: bytes
+    status: str
+    phase: str
+    fire_at: float | None
+    alarm_at: float | None
+    trouble: str | None
+    closed: float | None
+
+
 _decode = msgspec.msgpack.Decoder(SagaRecord).decode
 _NEW = msgspec.msgpack.encode(SagaRecord())
 
@@ -60,39 +73,54 @@ def row_of(values: Sequence[Any]) -> SagaRow:
     return SagaRow(consumer, bytes(key).decode(), id, _decode(record), float(started_s), float(age_s))
 
 
-def lock_or_add(texts: SqlTexts, consumer: int, key: str, new_id: str) -> Steps[SagaRow]:
-    """Inside. A second transaction waits, also for a new row, and then gets what the first has saved."""
-    found = yield from texts.upsert(
-        "insert into {s}.sagas as g (consumer, key, id, record, started) values (:consumer, :key, :id, :record, {unix})",
-        unique="consumer, key",
-        update="started = g.started",
-        returning=COLUMNS,
-        consumer=consumer,
-        key=key.encode(),
-        id=new_id,
-        record=_NEW,
-    )
-    return row_of(found.rows[0])
+def lock_or_add(texts: SqlTexts, consumer: int, new_ids: Mapping[str, str]) -> Steps[list[SagaRow]]:
+    """Inside. ``new_ids`` has the keys, each with an id for a new row. A second transaction waits, also for a new row, and then
+    gets what the first has saved."""
+    rows: list[SagaRow] = []
+    for values, params in _as_values([(consumer, key.encode(), new_ids[key], _NEW) for key in sorted(new_ids)]):
+        found = yield from texts.upsert(
+            f"insert into {{s}}.sagas as g (started, consumer, key, id, record) values {values}",
+            unique="consumer, key",
+            update="started = g.started",
+            returning=COLUMNS,
+            **params,
+        )
+        rows += map(row_of, found.rows)
+    return rows
 
 
-def lock_by_id(texts: SqlTexts, consumer: int, id: str) -> Steps[SagaRow | None]:
+def lock_by_ids(texts: SqlTexts, consumer: int, ids: Collection[str]) -> Steps[list[SagaRow]]:
     """Inside. The statement leaves out the consumer, whose indexes a plan without statistics might prefer."""
-    found = yield texts.sql(f"select {COLUMNS} from {{s}}.sagas where id = :id {{lock}}", id=id)
-    return next((row_of(row) for row in found.rows if row[0] == consumer), None)
+    if not ids:
+        return []
+    found = yield texts.sql(
+        f"select {COLUMNS} from {{s}}.sagas where id {{text:ids}} order by key {{lock}}", ids=texts.values(ids)
+    )
+    return [row_of(row) for row in found.rows if row[0] == consumer]
 
 
-def save(texts: SqlTexts, row: SagaRow) -> Steps[int]:
-    """Inside, with the row locked. Writes its record and the columns that follow from it. Returns the record's bytes."""
+def size_of(record: SagaRecord) -> int:
+    return len(msgspec.msgpack.encode(record))
+
+
+def save(texts: SqlTexts, rows: Iterable[SagaRow]) -> Steps[None]:
+    """Inside, with the rows locked. Writes their records and the columns that follow from these. No row is ever inserted: an
+    upsert finds each by its key, whereas the plan of a join would depend on statistics."""
+    for values, params in _as_values([(row.consumer, row.key.encode(), *_saved_of(row)) for row in rows]):
+        yield from texts.upsert(
+            f"insert into {{s}}.sagas (started, consumer, key, {', '.join(_Saved._fields)}) values {values}",
+            unique="consumer, key",
+            update=", ".join(f"{name} = excluded.{name}" for name in _Saved._fields),
+            **params,
+        )
+
+
+def _saved_of(row: SagaRow) -> _Saved:
     instance = row.record.instance
     alarm = instance.alarm()
-    record = msgspec.msgpack.encode(row.record)
-    yield texts.change(
-        "update {s}.sagas set id = :id, record = :record, status = :status, phase = :phase, fire_at = :fire_at, "
-        f"alarm_at = :alarm_at, trouble = :trouble, closed = :closed where {_ROW}",
-        consumer=row.consumer,
-        key=row.key.encode(),
+    return _Saved(
         id=row.id,
-        record=record,
+        record=msgspec.msgpack.encode(row.record),
         status=instance.status,
         phase=instance.phase,
         fire_at=next((row.started_s + due_s for due_s, _ in instance.deadlines()), None),
@@ -100,7 +128,17 @@ def save(texts: SqlTexts, row: SagaRow) -> Steps[int]:
         trouble=None if alarm is None else alarm.trouble,
         closed=row.started_s + row.age_s if instance.is_closed else None,
     )
-    return len(record)
+
+
+def _as_values(rows: Sequence[tuple[Any, ...]]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields VALUES lists with their parameters; each row begins with the time. Their lengths are powers of two, so that few
+    texts fill the caches of statements."""
+    while rows:
+        count = min(_VALUES_MAX, 1 << (len(rows).bit_length() - 1))
+        named = [{f"v{n}_{column}": value for column, value in enumerate(row)} for n, row in enumerate(rows[:count])]
+        text = ", ".join(f"({{unix}}, :{', :'.join(row)})" for row in named)
+        yield text, {name: value for row in named for name, value in row.items()}
+        rows = rows[count:]
 
 
 def find_due(texts: SqlTexts, consumers: Sequence[int]) -> Steps[dict[int, float]]:

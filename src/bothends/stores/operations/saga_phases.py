@@ -31,7 +31,8 @@ class Listed(NamedTuple):
 def count_phases(admin: AdminSteps, consumer: int, *, closed: bool) -> Steps[tuple[dict[str, int], bool]]:
     """Counts the open or the closed instances by phase. Also returns whether it has stopped, at ``COUNT_MAX`` in all."""
     found = yield admin.sql(
-        f"select phase, count(*) from (select phase from {_CLOSED if closed else _OPEN} limit {COUNT_MAX}) g group by phase",
+        f"select phase, count(*) from (select phase from {_CLOSED if closed else _OPEN} limit (select {COUNT_MAX})) g "
+        "group by phase",
         consumer=consumer,
     )
     counts = {phase: int(count) for phase, count in found.rows}
@@ -43,7 +44,8 @@ def sample_paths(admin: AdminSteps, consumer: int) -> Steps[list[list[str]]]:
     paths = []
     for rows in (_OPEN, _CLOSED):
         found = yield admin.sql(
-            f"select {COLUMNS} from (select * from {rows} limit {SAMPLE_MAX}) g where length(record) <= {_SAMPLED_BYTES_MAX}",
+            f"select {COLUMNS} from (select * from {rows} limit (select {SAMPLE_MAX})) g "
+            f"where length(record) <= {_SAMPLED_BYTES_MAX}",
             consumer=consumer,
         )
         for row in found.rows:
@@ -61,11 +63,11 @@ def list_instances(admin: AdminSteps, consumer: int, selection: Selection, after
         "all": f"{_ALL} and",
         "open": f"{_ALL} and closed is null and",
         "stuck": f"(select {columns}, alarm_at, trouble from {_ALL} and alarm_at <= {{unix}} "
-        f"order by alarm_at desc limit {COUNT_MAX}) g where",
+        f"order by alarm_at desc limit (select {COUNT_MAX})) g where",
     }[selection]
     found = yield admin.sql(
         f"select {columns}, case when alarm_at <= {{unix}} then trouble end from {rows} key > :after "
-        f"order by key limit {most:d}",
+        f"order by key limit (select {most:d})",
         consumer=consumer,
         after=after,
     )

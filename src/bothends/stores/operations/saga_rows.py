@@ -1,4 +1,7 @@
-"""Reads, counts and deletes the instances of sagas for operators."""
+"""Reads, counts and deletes the instances of sagas for operators.
+
+Limits are subqueries, so that a planner without statistics walks an index, and does not read and sort all rows.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ def page(admin: AdminSteps, consumer: int, selection: Selection, after: str, mos
     """Returns instances in the order of their keys."""
     found = yield admin.sql(
         f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and key > :after and {_CONDITIONS[selection]} "
-        f"order by key limit {most:d}",
+        f"order by key limit (select {most:d})",
         consumer=consumer,
         after=after.encode(),
     )
@@ -44,14 +47,14 @@ def page(admin: AdminSteps, consumer: int, selection: Selection, after: str, mos
 
 
 def count_open(admin: AdminSteps, consumer: int) -> Steps[int]:
-    return counted(admin, "{s}.sagas where consumer = :consumer and closed is null", consumer=consumer)
+    return counted(admin, "{s}.sagas where consumer = :consumer and closed is null order by key", consumer=consumer)
 
 
 def count_troubles(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     """Counts the instances that need a person, by their trouble, up to ``COUNT_MAX`` in all."""
     found = yield admin.sql(
         "select trouble, count(*) from (select trouble from {s}.sagas where consumer = :consumer and alarm_at <= {unix} "
-        f"order by alarm_at desc limit {COUNT_MAX}) stuck group by trouble order by trouble",
+        f"order by alarm_at desc limit (select {COUNT_MAX})) stuck group by trouble order by trouble",
         consumer=consumer,
     )
     stopped = sum(count for _, count in found.rows) >= COUNT_MAX

@@ -22,16 +22,18 @@ def _due_in(hours: float) -> Instance:
 
 def _save(work: Work, consumer: int, key: str, instance: Instance) -> SagaRow:
     """Inside. A new instance's id is ``id-KEY``."""
-    row = work.do(sagas.lock_or_add(work.store.admin, consumer, key, f"id-{key}"))
+    [row] = work.do(sagas.lock_or_add(work.store.admin, consumer, {key: f"id-{key}"}))
     row.record.instance = instance
-    work.do(sagas.save(work.store.admin, row))
+    work.do(sagas.save(work.store.admin, [row]))
     return row
 
 
 def _add(work: Work, consumer: int, **instances: Instance) -> None:
     with work.transaction():
-        for key, instance in instances.items():
-            _save(work, consumer, key, instance)
+        rows = work.do(sagas.lock_or_add(work.store.admin, consumer, {key: f"id-{key}" for key in instances}))
+        for row in rows:
+            row.record.instance = instances[row.key]
+        work.do(sagas.save(work.store.admin, rows))
 
 
 def _keys(work: Work, consumer: int, selection: saga_rows.Selection) -> list[str]:
@@ -46,11 +48,10 @@ class SagaConformance(Bench):
         admin = work.store.admin
         with work.transaction():
             saved = _save(work, consumer, "käse", _due_in(1))
-        for steps in (sagas.lock_or_add(admin, consumer, "käse", "other"), sagas.lock_by_id(admin, consumer, saved.id)):
-            row = work.transact(steps)
-            assert row is not None
+        for steps in (sagas.lock_or_add(admin, consumer, {"käse": "other"}), sagas.lock_by_ids(admin, consumer, [saved.id])):
+            [row] = work.transact(steps)
             assert row._replace(age_s=0) == saved._replace(age_s=0)
-        assert work.transact(sagas.lock_by_id(admin, consumer + 1, saved.id)) is None
+        assert work.transact(sagas.lock_by_ids(admin, consumer + 1, [saved.id])) == []
 
     def test_deadlines_are_due_in_order_until_they_are_postponed(self, work: Work, consumer: int) -> None:
         """Fails: a deadline fires early, never, or again without a pause."""
@@ -107,9 +108,9 @@ class SagaConformance(Bench):
         other = workers()
         work.connection.begin()
         saved = _save(work, consumer, "a", _FINISHED)
-        with waiting(other, lambda: other.transact(sagas.lock_or_add(other.store.admin, consumer, "a", "other"))) as second:
+        with waiting(other, lambda: other.transact(sagas.lock_or_add(other.store.admin, consumer, {"a": "other"}))) as second:
             work.connection.commit()
-        assert (second.result().id, second.result().record) == (saved.id, saved.record)
+        assert [(row.id, row.record) for row in second.result()] == [(saved.id, saved.record)]
 
     @concerns(many_writers=True)
     def test_deadlines_pass_an_instance_that_is_locked(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
@@ -118,5 +119,5 @@ class SagaConformance(Bench):
         _add(work, consumer, answered=_due_in(-1), free=_due_in(-1))
         now_s = work.do(sagas.find_due(admin, [consumer]))[consumer]
         with work.transaction():
-            work.do(sagas.lock_by_id(admin, consumer, "id-answered"))
+            work.do(sagas.lock_by_ids(admin, consumer, ["id-answered"]))
             assert [row.key for row in workers().transact(sagas.lock_due(admin, consumer, now_s, 10))] == ["free"]
