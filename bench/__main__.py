@@ -26,6 +26,7 @@ NAMES = (
     "latency",
     "consumers",
     "tasks",
+    "sagas",
     "footprint",
     "waiting",
     "rolling",

@@ -99,6 +99,27 @@ pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight j
 have uvloop, asyncpg in the handler without an ORM, and eight threads for a synchronous ORM. pgqueuer's own queue uses asyncpg,
 procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no results.
 """,
+    "sagas": """\
+## Sagas, beside DBOS
+
+One process starts 200 to 1,000 orders, and runs them. Each of three steps inserts a row. Every tenth order is refused at its
+last step, and the other two are undone. The clock runs until all have ended, in {rounds} rounds; then the rows are checked.
+bothends has the same PostgreSQL as the broker. Defaults are compared with defaults, and tuned with tuned, round by round.
+
+| | Starts | Sagas/s | Times DBOS's rate | One order alone, ms |
+|---|---|---|---|---|
+| bothends | one by one | {bothends_per_s:spread} | {bothends_ratio} | {bothends_alone_ms} |
+| bothends | all in one transaction | {bothends_backlog_per_s:spread} | {bothends_backlog_ratio} | – |
+| bothends, tuned | all in one transaction | {bothends_tuned_per_s:spread} | {bothends_tuned_ratio} | – |
+| DBOS {dbos} | one by one | {dbos_per_s:spread} | – | {dbos_alone_ms} |
+| DBOS, tuned | one by one | {dbos_tuned_per_s:spread} | – | {dbos_tuned_alone_ms} |
+| DBOS, tuned, with steps that a crash can repeat | one by one | {dbos_steps_per_s:spread} | – | {dbos_steps_alone_ms} |
+
+DBOS calls its steps as functions, each in a datasource's transaction; the last row has plain steps on psycopg. Tuned, four
+threads call the workflow, at READ COMMITTED. A saga sends each step as a command, which another service could receive: seven
+messages pass outbox, broker and inbox for one order. Busy consumers of one process wait for the interpreter, which makes their
+transactions small. So tuned, the three receivers have `concurrency=1`, and `transaction_s` is 0.5.
+""",
     "tasks": """\
 ## Django's tasks, beside task queues
 

@@ -64,6 +64,7 @@ FIGURES = {
         "add_over_insert",
     },
     "tasks": {f"bothends_{what}" for what in ("per_s", "enqueue_ms", "caller_cpu_ms", "worker_cpu_ms")},
+    "sagas": {"bothends_per_s", "bothends_alone_ms"},
     "urgent": {"wait_s", "longest_s"},
     "limits": {
         *("refused_percent", "calls_per_s", "most_running", "slot_free_leases", "others_s", "others_on_kafka_s"),
@@ -170,6 +171,7 @@ GOALS = {
     "worker": [4, 8, 8, 2.5, 2.2],
     "enqueue": [1.1, 1.1, 1.08, 1.05],
     "tasks": [],
+    "sagas": [],
     "urgent": [2],
     "limits": [1, 9, 3, 2, 60, 60],
     "failing_key": [0.95, 1.05],
@@ -196,6 +198,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "worker": {"EVENTS_QUICK": 80, "MEMBERS": 2},
     "enqueue": {"ROUNDS_QUICK": 1, "ROUND": 2, "WARM_ROUNDS": 0},
     "tasks": {},
+    "sagas": {},
     "urgent": {"BACKLOG_QUICK": 100},
     "limits": {},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
@@ -244,7 +247,7 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
         assert set(found["figures"]) == FIGURES[name]
     elif name == "growth":
         assert {f"{what}_{size}_us" for what in ("add", "relay", "handle") for size in (0, 200)} <= set(found["figures"])
-    if name in ("footprint", "waiting", "rolling", "tasks"):  # without the peers' rows
+    if name in ("footprint", "waiting", "rolling", "tasks", "sagas"):  # without the peers' rows
         assert "\n| bothends | " in page._filled(SECTIONS[name], found)
     elif name in SECTIONS and name not in ("worker", "kill"):  # these two ran with fewer kinds than their tables have
         assert page._filled(SECTIONS[name], found).count("\n") == SECTIONS[name].count("\n")
