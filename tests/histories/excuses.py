@@ -37,6 +37,7 @@ class Excuse(Enum):
     UNANSWERED = "One that the broker loses is reported as unanswered, and cannot be resent."
     DECIDED_ANEW = "But each race is decided anew, and operators' acts are lost."
     FINISHED_AFTER_ALL = "An instance that had aborted can finish: the old answer to its undo then becomes a dead letter"
+    FINISHED_UNREPORTED = "Queues have none left, so nothing reports it there."
     RESET_BACKWARDS = "will be handled (not in the inbox)"
     WAITING_REPEAT = (
         "A repeat that a release without an inbox has parked still runs, once, when a later one turns the inbox on."
@@ -205,6 +206,8 @@ def restored_trips(world, parts):
 
 def uneven_trip(world, trip, *, has_finished_undone):
     """Returns the rule by which this instance of the saga may be half done at the end, or None."""
+    if has_finished_undone and "stock" in trip.restores and not world.ground.has_positions:
+        return Excuse.FINISHED_UNREPORTED
     if has_finished_undone:
         said = str([world.read(listed, "list", "--consumer", world.release.saga) for listed in ("dead", "keys")])
         return Excuse.FINISHED_AFTER_ALL if "stock" in trip.restores and "was undone before a restore" in said else None
