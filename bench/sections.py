@@ -109,11 +109,13 @@ bothends has the same PostgreSQL as the broker. Defaults are compared with defau
 | | Starts | Sagas/s | Times DBOS's rate | One order alone, ms |
 |---|---|---|---|---|
 | bothends | one by one | {bothends_per_s:spread} | {bothends_ratio} | {bothends_alone_ms} |
-| bothends | all in one transaction | {bothends_backlog_per_s:spread} | {bothends_backlog_ratio} | – |
-| bothends, tuned | all in one transaction | {bothends_tuned_per_s:spread} | {bothends_tuned_ratio} | – |
+| bothends | all in one transaction | {bothends_backlog_per_s:spread} | {bothends_backlog_ratio} | {bothends_backlog_alone_ms} |
+| bothends, tuned | all in one transaction | {bothends_tuned_per_s:spread} | {bothends_tuned_ratio} | {bothends_tuned_alone_ms} |
 | DBOS {dbos} | one by one | {dbos_per_s:spread} | – | {dbos_alone_ms} |
 | DBOS, tuned | one by one | {dbos_tuned_per_s:spread} | – | {dbos_tuned_alone_ms} |
 | DBOS, tuned, with steps that a crash can repeat | one by one | {dbos_steps_per_s:spread} | – | {dbos_steps_alone_ms} |
+
+The aim of three times DBOS's rate is missed with the defaults. Only the first row starts its orders as DBOS does.
 
 DBOS calls its steps as functions, each in a datasource's transaction; the last row has plain steps on psycopg. Tuned, four
 threads call the workflow, at READ COMMITTED. A saga sends each step as a command, which another service could receive: seven

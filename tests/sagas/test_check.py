@@ -1,5 +1,6 @@
 """The search over a saga's states, and the machine's own promise on which its shortcuts rest."""
 
+import dataclasses
 import functools
 import itertools
 
@@ -105,7 +106,7 @@ def test_the_repeated_answer_to_a_copy_of_a_command_is_no_harm():
     assert report.ok, str(report)
 
 
-def test_a_private_attribute_is_a_finding_unless_reading_the_state_brings_it_back():
+def test_a_private_attribute_is_a_finding_only_if_a_handler_sets_it():
     class State(pydantic.BaseModel):
         email: str = ""
         _cents: int = 0
@@ -119,3 +120,27 @@ def test_a_private_attribute_is_a_finding_unless_reading_the_state_brings_it_bac
     assert report, str(report)
     report = explore_saga(declare(state=State, cancelled=lambda e, s: setattr(s.state, "_cents", 5))[1])
     assert "_cents is no field" in str(report)
+
+
+def test_values_that_the_state_derives_are_neither_computed_nor_blamed():
+    @dataclasses.dataclass
+    class State:
+        email: str = ""
+
+        def __post_init__(self):
+            self.length = len(self.email)
+
+        @functools.cached_property
+        def initial(self):
+            return self.email[0]
+
+    def cancelled(e, s):
+        s.abort(Ended(s.key, s.state.initial))
+        s.state.email = ""
+
+    def failed(e, s):
+        s.state = State("another")
+        s.abort()
+
+    report = explore_saga(declare(state=State, cancelled=cancelled, failed=failed)[1])
+    assert report, str(report)

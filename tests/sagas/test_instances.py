@@ -1,5 +1,6 @@
 """The hard cases of the guide, through the real inbox and outbox."""
 
+import logging
 from dataclasses import dataclass
 
 import pytest
@@ -9,8 +10,10 @@ from bothends.codecs.cloudevents import from_record
 from bothends.ids import derived_id
 from bothends.service.sagas.machine import CARRIED_OUT
 from bothends.stores.dialect import SqlTexts
+from bothends.telemetry.logs import MessageFields
+from bothends.testing import Harness
 from bothends.testing.relay_driver import records_of
-from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort, join, start
+from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Trip, Wanted, abort, join, start
 
 
 def test_a_success_after_the_abort_is_undone_and_a_refusal_is_not(world):
@@ -175,3 +178,41 @@ def test_a_handler_that_raises_in_a_batch_fails_only_its_own_message(world):
 
     world.deploy(start=start_or_raise).add(*(Wanted(key, key) for key in "abc"))
     assert (sorted(one.part for one in world.h.published(Book)), len(world.h.dead)) == (["a", "c"], 1)
+
+
+def test_a_batch_runs_in_the_order_of_its_partition_whatever_the_keys_of_its_records():
+    seen = []
+    sent = [one for n in range(20) for one in (Wanted(f"t{n}"), Ended(f"u{n}", ""))]
+    travel = Service("travel")
+    saga = travel.saga("trips", state=Trip, key=lambda e: "all")
+    for register in (saga.starts(Wanted), saga.starts(Ended), saga.on(Wanted, Ended)):
+        register(lambda e, s: seen.append(e.trip))
+    with Harness(travel) as h:
+        db = h.connection()
+        db.execute("begin")
+        travel.outbox.add_many(db, sent)
+        db.execute("commit")
+        origins = {record.key.decode(): record.origin for record in records_of(h.settle().broker, "trips")}
+    assert sorted(seen, key=lambda key: origins[key].partition) == sorted(origins, key=origins.get)
+
+
+def test_a_command_can_start_an_instance():
+    agency = Service("agency")
+    agency.saga("parts", state=Trip, key="part").starts(Book)(lambda e, s: s.finish(Ended(s.key, "booked")))
+    with Harness(agency) as h:
+        db = h.connection()
+        db.execute("begin")
+        agency.outbox.add(db, Book("a"))
+        db.execute("commit")
+        assert h.settle().published(Ended) == [Ended("a", "booked")]
+
+
+def test_a_log_line_of_a_batch_shows_no_part_of_a_redacted_value(world, caplog, monkeypatch):
+    monkeypatch.setattr(caplog.handler, "filters", [MessageFields()])
+
+    def log_and_start(e, s):
+        logging.getLogger("travel").warning("for %s", e.email)
+        start(e, s)
+
+    world.deploy(start=log_and_start).add(Wanted("t", email="Ann"), Wanted("u", email="Ann Kowalski"), Wanted("v", email="Ann"))
+    assert [one.getMessage() for one in caplog.records if one.name == "travel"] == ["for [redacted]"] * 3

@@ -8,11 +8,14 @@ import pytest
 from bothends.sagas import deadline_thread
 
 
-@pytest.mark.parametrize(("is_reading", "is_idle", "waits_s"), [(True, True, 75), (True, False, 3600), (False, True, None)])
-def test_only_time_in_which_the_worker_reads_counts(monkeypatch, is_reading, is_idle, waits_s):
+@pytest.mark.parametrize(
+    ("is_reading", "is_idle", "lease_s", "waits_s"),
+    [(True, True, 15, 75), (True, True, 300, 600), (True, False, None, 3600), (False, True, 15, None)],
+)
+def test_only_time_in_which_the_worker_reads_counts(monkeypatch, is_reading, is_idle, lease_s, waits_s):
     lock = nullcontext(Stub(is_reading=lambda: is_reading))
     worker = Stub(idle_loop_count=0, group="trips", consumer=Stub(topics=["trips"]), in_flight_lock=lock)
-    broker = Stub(features=Stub(positions=False), queues=Stub(state=lambda group, topic: None))
+    broker = Stub(features=Stub(positions=False), queues=Stub(state=lambda group, topic: Stub(oldest_s=None, lease_s=lease_s)))
     watch = deadline_thread._Watch(worker, "trips", broker)
     clock = Stub()
     monkeypatch.setattr(deadline_thread, "time", clock)

@@ -403,6 +403,8 @@ class QueueState(NamedTuple):
     risks: tuple[Risk, ...] = ()
     disorder: Risk | None = None
     """A setting by which it may lose the order although it is ``ordered``. That stops no consumer."""
+    lease_s: float | None = None
+    """For how long a message stays hidden if its worker dies, or never gets it."""
 
 
 class Resource(NamedTuple):

@@ -9,6 +9,7 @@ import json
 import re
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.errors import ConfigError
@@ -110,24 +111,28 @@ class Redactor:
         return value and self.text(value, [name])
 
     def quoting(self, body: bytes | None, headers: Sequence[tuple[str, bytes]]) -> Callable[[str], str]:
-        """Returns a function like ``text`` that also hides the hidden values of this message, which errors tend to quote.
-        All values are searched for, however many, since a value that is left out would be logged."""
+        """Returns a function like ``text`` that also hides the hidden values of this message, which errors tend to quote."""
+        return partial(self.hide_quoted, [self.quotable(body, headers)])
+
+    def quotable(self, body: bytes | None, headers: Sequence[tuple[str, bytes]]) -> dict[str, str]:
+        """Returns each form of a message's hidden values, with what is shown for it. It has all values, however many, since
+        one that is left out would be logged."""
         bodies = [body or b"", *(value for name, value in headers if name.startswith(VERSION_HEADER))]
         values = (value for one in bodies for value in _values(one, any_size=True) or () if len(value.text) >= _QUOTED_MIN)
         hidden = {value.text: shown for value, shown in self._hidden(values)}
         for name, raw in headers:
             if len(text := raw.decode(errors="replace")) >= _QUOTED_MIN and (shown := self.text(text, (name,))) != text:
                 hidden[text] = shown
-        forms = {form: hidden[text] for text in hidden for form in _forms(text)}
+        return {form: hidden[text] for text in hidden for form in _forms(text)}
 
-        def hide(text: str) -> str:
-            if len(text) > SEARCHED_MAX:
-                return f"{_MARK}: more than {SEARCHED_MAX:,} characters]"
-            if quoted := sorted((form for form in forms if form in text), key=len, reverse=True):
-                text = re.sub("|".join(map(re.escape, quoted)), lambda found: forms[found[0]], text)
-            return self.text(text)
-
-        return hide
+    def hide_quoted(self, quotable: Sequence[dict[str, str]], text: str) -> str:
+        """Hides the values of all these messages in one pass, the longest first, since one may be a part of another."""
+        if len(text) > SEARCHED_MAX:
+            return f"{_MARK}: more than {SEARCHED_MAX:,} characters]"
+        if quoted := {form: shown for forms in quotable for form, shown in forms.items() if form in text}:
+            pattern = "|".join(map(re.escape, sorted(quoted, key=len, reverse=True)))
+            text = re.sub(pattern, lambda found: quoted[found[0]], text)
+        return self.text(text)
 
     def shown(self, result: T) -> T:
         """Redacts the fields ``error``, ``traceback``, ``body``, ``reply`` and ``headers`` of dicts and named tuples, at

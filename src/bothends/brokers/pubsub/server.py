@@ -102,6 +102,7 @@ class PubSubServer:
             owner=_owner_of(found.labels),
             broken=self._broken(place, found),
             risks=tuple(subscription_risks(found)),
+            lease_s=max(found.ack_deadline_seconds, self._target.lease_s),
         )
 
     def _broken(self, place: Place, found: Any) -> str:

@@ -149,6 +149,7 @@ class Entities:
             waiting=counts.active_message_count,
             keep_s=keep.total_seconds() if keep < FOREVER else None,
             id=source.id,
+            lease_s=settings.lock_duration.total_seconds(),
             broken=_broken(settings, lacks_rule=own and not rules),
             risks=tuple(queue_risks(str(address), settings, counts, rules)),
             deliveries_max=None if settings.max_delivery_count == _DELIVERIES_MAX else settings.max_delivery_count,

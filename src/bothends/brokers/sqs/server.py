@@ -176,6 +176,7 @@ class SqsServer:
             owner,
             broken,
             tuple(risks),
+            lease_s=self._clients.account.options.lease_s,
         )
 
     def _broken(self, place: Place, attributes: Mapping[str, str], risks: list[Risk]) -> str:

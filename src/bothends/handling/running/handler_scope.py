@@ -146,6 +146,10 @@ class HandlerScope:
         self._emitted_count += 1  # even if a savepoint takes the event back, so that the next run gives the same ids
         return made
 
+    def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
+        """Returns the next outbox row of ``cause``, which is one of this call's messages."""
+        return self._make_next_row(event, arguments)
+
     def _make_row(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> OutboxRow:
         message = delivery.message
         consumer = self.runner.config.consumer
@@ -209,6 +213,9 @@ class BatchHandlerScope(HandlerScope):
         super().__init__(runner, attached, deliveries[0])
         self._causes = Causes([delivery.event for delivery in deliveries], [delivery.message for delivery in deliveries])
         self._deliveries = deliveries
+
+    def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
+        return self._make_next_row(event, arguments | {"cause": cause})
 
     def _make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
         index, ordinal = self._causes.look_up(arguments.pop("cause"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -134,7 +134,7 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether its id is noted although it does not run: an upcaster has dropped its event, or its handler has left."""
     resent: Resent | None = None
     """Set if it may be an old copy."""
-    _redact: Callable[[str], str] | None = None
+    _quotable: dict[str, str] | None = None
     name: tuple[str, str] = ("", "")
     """(source, id), by which the inbox recognises copies."""
     why: tuple[str, str, str] = ("", "", "")
@@ -201,16 +201,16 @@ class Delivery(msgspec.Struct, eq=False):
 
     def hide(self, text: str) -> str:
         """Redacts a text that may quote this message."""
-        if not self.redactor or self.message is None:
-            return text
-        if self._redact is None:
-            message = self.message
+        return hide_all((self,), text)
+
+    def read_quotable(self, message: Message) -> dict[str, str]:
+        if self._quotable is None:
             headers = self.record.headers
-            self._redact = self.redactor.quoting(message.body, headers)  # serves an upcaster that logs, too
+            self._quotable = self.redactor.quotable(message.body, headers)  # serves an upcaster that logs, too
             decoded = self.event is not None or self.problem is not None
             if self.handler is not None and decoded and (others := list(readings(message, self.handler.event))):
-                self._redact = self.redactor.quoting(message.body, [*headers, *others])
-        return self._redact(text)
+                self._quotable = self.redactor.quotable(message.body, [*headers, *others])
+        return self._quotable
 
     def to_stored(self, *, reason: str, error: str, fingerprint: str) -> StoredMessage:
         """Returns the message as it is stored when it is parked or dead, with the position of its first delivery."""
@@ -391,9 +391,8 @@ def _read_sequence(delivery: Delivery, handler: Handler) -> None:
 
 def hide_all(deliveries: Sequence[Delivery], text: str) -> str:
     """Redacts a text that may quote any of these messages."""
-    for delivery in deliveries:
-        text = delivery.hide(text)
-    return text
+    found = [(one.redactor, one.read_quotable(one.message)) for one in deliveries if one.redactor and one.message is not None]
+    return found[0][0].hide_quoted([quotable for _, quotable in found], text) if found else text
 
 
 def log_fields(consumer: str, deliveries: Sequence[Delivery], attempt: int | None = None) -> dict[str, object]:

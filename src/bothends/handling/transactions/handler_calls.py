@@ -171,7 +171,8 @@ class HandlerCalls:
             return [(delivery,) for delivery in deliveries]
         if len(handlers := {delivery.batch for delivery in deliveries}) == 1 and None not in handlers:
             return [deliveries]
-        return list(grouped((d, d.ordering_key, d.batch) for d in deliveries))
+        is_one_key = self._config.consumer.saga is not None  # any two of its records may be about the same instance
+        return list(grouped((d, None if is_one_key else d.ordering_key, d.batch) for d in deliveries))
 
     def _call_on_dead(self, call: OwedCall, writes: PendingWrites) -> Commands[None]:
         """Calls the function of the dead letter in ``writes``, if it may be called."""

@@ -52,12 +52,11 @@ def request_of(message: Message) -> str:
     return message.extensions.get("requestid", message.id)
 
 
-def handle(saga: Definition, values: Sequence[object], ctx: Any) -> None:
-    """Is a batch handler. Several of the messages may belong to one instance."""
-    scope = ctx._scope
+def handle(saga: Definition, values: Sequence[object], messages: Sequence[Message], scope: Any) -> None:
+    """Several of the messages may belong to one instance."""
     config = scope.runner.config
     texts = config.store.admin
-    arrivals = list(_address(saga, values, ctx.messages, config.id_name))
+    arrivals = list(_address(saga, values, messages, config.id_name))
     by_id = scope.own(sagas.lock_by_ids(texts, config.number, {one.id for one in arrivals if one.key is None}))
     by_key = scope.own(sagas.lock_or_add(texts, config.number, {one.key: one.id for one in arrivals if one.key is not None}))
     keys = {row.id: row.key for row in by_id}
@@ -81,7 +80,7 @@ def handle(saga: Definition, values: Sequence[object], ctx: Any) -> None:
         if change.instance != row.record.instance or change.handled or change.note:
             _warn(change, message)
             changed[row.key] = row
-            for made in record_change(saga, row, change, message.id, partial(_make_caused_row, scope, message)):
+            for made in record_change(saga, row, change, message.id, partial(scope.make_row_for, message)):
                 scope._buffer_outbox_row(made)
     scope.own(sagas.save(texts, changed.values()))
 
@@ -96,15 +95,13 @@ def _address(saga: Definition, values: Sequence[object], messages: Sequence[Mess
 
 
 def _warn(change: Change, message: Message) -> None:
+    about = {"id": message.id, "key": message.key, "correlation_id": message.correlation_id}
     if change.note.startswith("ignored"):
-        _log.warning("saga_event_ignored", id=message.id, effect=change.note)
+        _log.warning("saga_event_ignored", effect=change.note, **about)
     if change.lost:
-        _log.warning("saga_state_not_stored", names=", ".join(change.lost), do="declare each as a field, with its type")
-
-
-def _make_caused_row(scope: Any, cause: Message, body: object, options: dict[str, Any]) -> OutboxRow:
-    made: OutboxRow = scope._make_next_row(body, options | {"cause": cause})
-    return made
+        _log.warning(
+            "saga_state_not_stored", names=", ".join(change.lost), do="declare each as a field, with its type", **about
+        )
 
 
 def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: object) -> Answer:

@@ -14,7 +14,7 @@ from bothends.errors import ConfigError, Permanent
 from bothends.events import describe
 from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import Change, Outgoing, SagaContext
-from bothends.service.sagas.values import find_lost_attributes, pack_state, pack_value, unpack, unpack_state
+from bothends.service.sagas.values import pack_state, pack_value, read_unstored, unpack, unpack_state
 
 __all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "Answer", "Due", "Event", "Signal", "advance"]
 
@@ -173,7 +173,9 @@ def _tell(saga: Definition, change: Change, message: object) -> None:
 
 def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any], object], message: object) -> None:
     before = change.instance.state
-    context = SagaContext(saga, change, unpack_state(before, saga.state))
+    state = unpack_state(before, saga.state)
+    derived = read_unstored(state)
+    context = SagaContext(saga, change, state)
     try:
         result = handler(message, context)
     finally:
@@ -186,9 +188,12 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
             f"would be lost; return nothing, and use s.state, s.send and s.emit"
         )
     change.handled.append(type(message))
-    packed = pack_state(context.state, saga.state, before)
-    change.update(state=packed)
-    change.lost += find_lost_attributes(context.state, packed, saga.state)
+    change.update(state=pack_state(context.state, saga.state, before))
+    change.lost += [
+        name
+        for name, value in read_unstored(context.state).items()
+        if name not in derived or (context.state is state and derived[name] is not value)
+    ]
 
 
 def _send_next_undo(change: Change) -> None:

@@ -152,12 +152,17 @@ class Saga(Generic[S]):
     def _subscribe(self, declared: EventType, owner: Callable[..., object]) -> None:
         """The consumer's handler is named after ``owner``, by which tools find the user's modules, and handlers that move."""
 
-        def function(values: list[object], ctx: object) -> None:
-            handle(self.definition, values, ctx)
+        def function(given: Any, ctx: Any) -> None:
+            if declared.command:  # its reply needs a call of its own
+                handle(self.definition, [given], [ctx.message], ctx._scope)
+            else:
+                handle(self.definition, given, ctx.messages, ctx._scope)
 
         function.__module__ = owner.__module__
         function.__qualname__ = name_of(owner)
-        self._register(Handler(declared, function, is_async=False, takes_context=True, effects=False, batch=True))
+        self._register(
+            Handler(declared, function, is_async=False, takes_context=True, effects=False, batch=not declared.command)
+        )
 
 
 def _classes(given: type[Any] | Sequence[type[Any]]) -> tuple[type[Any], ...]:

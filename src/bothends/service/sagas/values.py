@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from inspect import getattr_static
 from typing import Any
 
 import msgspec
@@ -14,7 +15,7 @@ from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.events import EventType, describe
 from bothends.message import Message
 
-__all__ = ["find_lost_attributes", "find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
+__all__ = ["find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "read_unstored", "unpack", "unpack_state"]
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _FIELD_LISTS = ("__dataclass_fields__", "__struct_fields__", "model_fields")
@@ -61,20 +62,16 @@ def pack_state(state: object, declared: EventType, before: Packed | None) -> Pac
     return msgspec.structs.replace(packed, body=msgspec.json.encode(unknown | _fields(packed.body)))
 
 
-def find_lost_attributes(state: object, packed: Packed, declared: EventType) -> list[str]:
-    """Returns the attributes that are no fields, unless reading brings them back, as it does a cached property. One that each
-    reading makes anew, such as a lock, is no loss either."""
-    fields = next((getattr(declared.cls, name) for name in _FIELD_LISTS if hasattr(declared.cls, name)), ())
+def read_unstored(state: object) -> dict[str, object]:
+    """Returns the attributes that are neither fields nor cached properties. It computes no property."""
+    cls = type(state)
+    fields = next((getattr(cls, name) for name in _FIELD_LISTS if hasattr(cls, name)), ())
     attributes = getattr(state, "__dict__", {}) | (getattr(state, "__pydantic_private__", None) or {})
-    if not (others := sorted(attributes.keys() - set(fields))):
-        return []
-    first, second = unpack_state(packed, declared), unpack_state(packed, declared)
-    return [
-        name
-        for name in others
-        if not hasattr(first, name)
-        or ((getattr(first, name) == attributes[name]) is False and (getattr(first, name) == getattr(second, name)) is True)
-    ]
+    return {
+        name: value
+        for name, value in attributes.items()
+        if name not in fields and not hasattr(getattr_static(cls, name, None), "__get__")
+    }
 
 
 def find_unknown_fields(state: Packed, declared: EventType) -> dict[str, msgspec.Raw]:
