@@ -106,13 +106,13 @@ One process starts 200 to 1,000 orders, and runs them. Each of three steps inser
 last step, and the other two are undone. The clock runs until all have ended, in {rounds} rounds; then the rows are checked.
 bothends has the same PostgreSQL as the broker. Defaults are compared with defaults, and tuned with tuned, round by round.
 
-| | Starts | Sagas/s | Times DBOS's rate | One order alone, ms |
+| | Starts | Sagas/s | bothends' rate over it | One order alone, ms |
 |---|---|---|---|---|
-| bothends | one by one | {bothends_per_s:spread} | {bothends_ratio} | {bothends_alone_ms} |
-| bothends | all in one transaction | {bothends_backlog_per_s:spread} | {bothends_backlog_ratio} | {bothends_backlog_alone_ms} |
-| bothends, tuned | all in one transaction | {bothends_tuned_per_s:spread} | {bothends_tuned_ratio} | {bothends_tuned_alone_ms} |
-| DBOS {dbos} | one by one | {dbos_per_s:spread} | – | {dbos_alone_ms} |
-| DBOS, tuned | one by one | {dbos_tuned_per_s:spread} | – | {dbos_tuned_alone_ms} |
+| bothends | one by one | {bothends_per_s:spread} | – | {bothends_alone_ms} |
+| bothends | all in one transaction | {bothends_backlog_per_s:spread} | – | {bothends_backlog_alone_ms} |
+| bothends, tuned | all in one transaction | {bothends_tuned_per_s:spread} | – | {bothends_tuned_alone_ms} |
+| DBOS {dbos} | one by one | {dbos_per_s:spread} | {bothends_ratio} and {bothends_backlog_ratio} | {dbos_alone_ms} |
+| DBOS, tuned | one by one | {dbos_tuned_per_s:spread} | {bothends_tuned_ratio} | {dbos_tuned_alone_ms} |
 | DBOS, tuned, with steps that a crash can repeat | one by one | {dbos_steps_per_s:spread} | – | {dbos_steps_alone_ms} |
 
 The aim of three times DBOS's rate is missed with the defaults. Only the first row starts its orders as DBOS does.
