@@ -55,3 +55,14 @@ def test_single_events_a_run_the_last_one_and_a_manifest(ends, monkeypatch):
             broker.features.positions
             or broker.queues.state(f"{ends.name}.bothends-manifests", f"{ends.topic}.bothends-manifests") is None
         )
+
+
+@pytest.mark.parametrize("broker_url", [pytest.param(name, marks=pytest.mark.needs(name)) for name in _OPTIONS], indirect=True)
+def test_each_queue_tells_the_lease_that_a_wait_must_outlast(broker_url, topic_prefix):
+    topic, group = f"{topic_prefix}leased", f"{topic_prefix[-20:]}reader"
+    with closing(open_broker(with_options(broker_url, "lease_s=200"))) as broker, ExitStack() as stack:
+        broker.create_topic(topic, 1)
+        stack.callback(broker.delete_topic, topic)
+        broker.queues.create(group, topic)
+        stack.callback(broker.forget, group)
+        assert broker.queues.state(group, topic).lease_s == 200

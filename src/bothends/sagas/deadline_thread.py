@@ -29,8 +29,6 @@ ROUND_S = 1.0
 QUIET_S, BUSY_S = 75.0, 3_600.0
 """A queue has no end to read up to. A deadline there waits for so many seconds in which the worker has kept up, or for so
 many in which it has read at all."""
-_LEASES = 2
-"""Both waits last at least so many leases, since a queue looks empty while a dead worker has its messages."""
 _BATCHES_MAX = 20
 _REST_FACTOR = 4
 """It rests at least so many times as long as a round has taken."""
@@ -51,11 +49,9 @@ class _Watch:
         if (queues := queues_for(broker, topics[0])) is None:
             self._measures = [LogProgress(broker, group, topics, 0.0)]
         else:
-            states = filter(None, (queues.state(group, topic) for topic in topics))
-            least_s = _LEASES * max((state.lease_s or 0.0 for state in states), default=0.0)
             self._measures = [
-                QueueProgress(queues, group, topics, lambda _: self._was_idle() and self._is_reading(), max(QUIET_S, least_s)),
-                QueueProgress(queues, group, topics, lambda _: self._is_reading(), max(BUSY_S, least_s)),
+                QueueProgress(queues, group, topics, lambda _: self._was_idle() and self._is_reading(), QUIET_S),
+                QueueProgress(queues, group, topics, lambda _: self._is_reading(), BUSY_S),
             ]
 
     def read_until_s(self, now_s: float) -> float:

@@ -16,6 +16,7 @@ from bothends.repairs.topic_records import has_unread
 __all__ = ["LogProgress", "QueueProgress", "ConsumerProgress"]
 
 _MARKS_MAX = 1_000
+_LEASES = 2
 
 
 class ConsumerProgress(Protocol):
@@ -90,7 +91,8 @@ class LogProgress:
 
 class QueueProgress:
     """For queues, which have no ends: waits until none of a manifest's events, and none of an earlier one's, has come in
-    ``patience_s`` seconds in which the consumer kept up. Messages of a dead worker come back within that time.
+    ``patience_s`` seconds in which the consumer kept up. A queue looks empty while a dead worker has its messages, so it waits
+    for at least ``_LEASES`` leases.
 
     ``keeps_up`` returns whether this worker has found nothing to read since the last call, and no worker is stuck. Steady
     traffic leaves no such moment, so it is told whether the newest manifest's events have lately all been there."""
@@ -110,6 +112,8 @@ class QueueProgress:
         self._topics = topics
         self._keeps_up = keeps_up
         self._patience_s = patience_s
+        self._wait_s = patience_s
+        """The patience, or what the leases asked for when the broker last told them."""
         self._quiet_s = 0.0
         self._asked_at = -patience_s
         self._complete_at = -math.inf
@@ -125,15 +129,17 @@ class QueueProgress:
         self._asked_at = now
         if len(self._marks) < _MARKS_MAX and newest > (self._marks[-1][0] if self._marks else self._caught_up_to):
             self._marks.append((newest, self._quiet_s))
-        if self._marks and self._quiet_s - self._marks[0][1] >= self._patience_s and self._has_no_backlog():
-            while self._marks and self._quiet_s - self._marks[0][1] >= self._patience_s:
+        if self._has_waited():
+            # Asking also proves that the broker answers, since an outage makes a worker idle too.
+            states = [state for topic in self._topics if (state := self._queues.state(self._group, topic)) is not None]
+            self._wait_s = max([self._patience_s, *(_LEASES * (state.lease_s or 0.0) for state in states)])
+            has_backlog = any((state.oldest_s or 0.0) >= self._wait_s for state in states)
+            while not has_backlog and self._has_waited():
                 self._caught_up_to = self._marks.popleft()[0]
         return self._caught_up_to
 
-    def _has_no_backlog(self) -> bool:
-        """Also proves that the broker answers, since an outage makes a worker idle too."""
-        states = [self._queues.state(self._group, topic) for topic in self._topics]
-        return not any(state is not None and (state.oldest_s or 0.0) >= self._patience_s for state in states)
+    def _has_waited(self) -> bool:
+        return bool(self._marks) and self._quiet_s - self._marks[0][1] >= self._wait_s
 
     def note_arrival(self, manifest: int, *, whole: bool) -> None:
         if whole and manifest >= self._newest:

@@ -27,7 +27,7 @@ from bothends.worker.worker import Worker
 __all__ = ["Verifier"]
 
 ROUND_S, QUIET_S = 2.0, 75.0
-"""Seconds between two comparisons, and the patience on queues: longer than any broker's lease on a message."""
+"""Seconds between two comparisons, and the least patience on queues."""
 LOOK_S, LOOK_MAX_S = 2.0, 30.0
 """Seconds until the broker is asked for manifests: at first, and at most."""
 _CHECKED_S, _POLL_S, _CLOSE_S = 10.0, 0.2, 2.0

@@ -13,7 +13,7 @@ from functools import cache, partial
 from typing import Any, cast
 from urllib.parse import parse_qsl, unquote
 
-from bothends.brokers.contract import DatabaseId, Subscription
+from bothends.brokers.contract import DatabaseId, QueueState, Subscription
 from bothends.brokers.log.memberships import Memberships
 from bothends.brokers.mqtt.connection import WINDOW, Address
 from bothends.brokers.mqtt.messages import encode
@@ -85,6 +85,11 @@ class _Sessions(ServerQueues):
         super().__init__(url, open_server)
         self._open_mqtt, self._lease_s = open_server, lease_s
         self._members = None if store is None else Memberships(store)
+
+    def state(self, group: str, topic: str) -> QueueState | None:
+        """The server has no leases, but a worker that hangs keeps its partitions for as long as its own."""
+        found = super().state(group, topic)
+        return None if found is None else found._replace(lease_s=self._lease_s)
 
     def create(self, group: str, topic: str) -> bool:
         """Also creates the session for ``queue:FILTER``, since other programs only publish."""
