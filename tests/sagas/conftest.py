@@ -52,11 +52,12 @@ class World:
         publisher.close(HANG_S)
         self.settle()
 
-    def steps(self):
+    def steps(self, key="t"):
         store = open_store(self.url)
         with closing(store.connect()) as connection:
-            [row] = connection.execute(store.admin.sql(f"select {COLUMNS} from {{s}}.sagas")).rows
-        return row_of(row).record.instance.steps
+            rows = connection.execute(store.admin.sql(f"select {COLUMNS} from {{s}}.sagas")).rows
+        [row] = [one for one in map(row_of, rows) if one.key == key]
+        return row.record.instance.steps
 
     @property
     def freed(self):

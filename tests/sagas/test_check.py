@@ -144,3 +144,19 @@ def test_values_that_the_state_derives_are_neither_computed_nor_blamed():
 
     report = explore_saga(declare(state=State, cancelled=cancelled, failed=failed)[1])
     assert report, str(report)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_change_inside_an_attribute_that_is_no_field_is_a_finding(is_replaced):
+    class State(pydantic.BaseModel):
+        email: str = ""
+        _seen: list = pydantic.PrivateAttr(default_factory=list)
+        _always_new: object = pydantic.PrivateAttr(default_factory=object)
+
+    def cancelled(e, s):
+        s.state._seen.append(e.trip)
+        if is_replaced:
+            s.state = s.state.model_copy()
+
+    report = str(explore_saga(declare(state=State, cancelled=cancelled)[1]))
+    assert ("_seen is no field" in report, "_always_new" in report) == (True, False)

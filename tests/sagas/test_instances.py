@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from bothends import ConfigError, Permanent, Service, event, upcast
+from bothends import ConfigError, Permanent, Service, StepFailed, TimedOut, event, upcast
 from bothends.codecs.cloudevents import from_record
 from bothends.ids import derived_id
 from bothends.service.sagas.machine import CARRIED_OUT
@@ -216,3 +216,42 @@ def test_a_log_line_of_a_batch_shows_no_part_of_a_redacted_value(world, caplog, 
 
     world.deploy(start=log_and_start).add(Wanted("t", email="Ann"), Wanted("u", email="Ann Kowalski"), Wanted("v", email="Ann"))
     assert [one.getMessage() for one in caplog.records if one.name == "travel"] == ["for [redacted]"] * 3
+
+
+@pytest.mark.parametrize("has_started", [True, False])
+def test_an_undo_that_reaches_no_handler_of_another_saga_is_not_done(world, has_started):
+    agency = Service("agency")
+    agency.consumer("parts").handle(Book)(lambda e, ctx: ctx.reply(Booked() if e.part == "a" else Full()))
+    saga = agency.saga("returns", state=Trip, key=lambda e: "all")
+    saga.starts(Wanted if has_started else Cancelled)(lambda e, s: s.finish())
+    saga.on(Free)(abort)
+    world.deploy(agency).add(Wanted("t"))
+    assert [one.reason for one in world.h.dead] == ["saga_not_handled"]
+    assert [(one.status, one.trouble) for one in world.steps("t")] == [("undoing", "undo_failed"), ("refused", None)]
+
+
+@pytest.mark.parametrize("quoted", ["early event", "state", "command"])
+def test_an_error_shows_no_redacted_value_that_the_instance_has_stored(quoted):
+    travel = Service("travel", redact=["email", "why", "part"])
+    saga = travel.saga("trips", state=Trip, key="trip")
+    saga.step(Book, done=Booked)
+
+    @saga.starts(Cancelled)
+    def begin(e, s):
+        s.state.email = "secret mail"
+        s.send(Book("secret part"), undo=None, within=HOUR)
+
+    @saga.on(Ended, Booked, StepFailed, TimedOut)
+    def fail(e, s):
+        raise Permanent(f"cannot take {s.state if quoted == 'state' else e}")
+
+    with Harness(travel) as h:
+        db = h.connection()
+        for one in [Ended("t", "secret cause")] * (quoted == "early event") + [Cancelled("t")]:
+            db.execute("begin")
+            travel.outbox.add(db, one)
+            db.execute("commit")
+            h.settle()
+        h.advance(HOUR).settle()
+        [(error,)] = db.execute("select error from bothends_dead_letters").fetchall()
+    assert ("[redacted]" in error, "secret" in error) == (True, False)

@@ -71,10 +71,10 @@ def abort(e, s):
     s.abort(Ended(s.key, type(e).__name__))
 
 
-def declare(*, start=start, booked=join, failed=abort, cancelled=abort, state=Trip, samples=None):
+def declare(*, start=start, booked=join, failed=abort, cancelled=abort, state=Trip, samples=None, replies=None):
     service = Service("travel", redact=["email"])
     retry = Retry(attempts=3, first_s=60, cap_s=60)
-    saga = service.saga("trips", state=state, key="trip", owner="team", retry=retry, inbox_keep=720 * HOUR)
+    saga = service.saga("trips", state=state, key="trip", owner="team", retry=retry, inbox_keep=720 * HOUR, replies=replies)
     saga.step(Book, done=Booked, refused=Full)
     saga.starts(Wanted)(start)
     saga.on(Booked)(booked)

@@ -15,3 +15,9 @@ def test_the_wait_outlasts_the_lease_of_a_dead_worker(lease_s, waits_s, question
     progress = QueueProgress(queues, "ledger", ["orders"], lambda _: True, QUIET_S)
     assert next(second for second in range(0, 1000, 5) if progress.caught_up_to(1, second)) == waits_s
     assert len(asked) == questions
+
+
+def test_a_long_wait_is_as_long_for_later_moments_as_for_the_first():
+    progress = QueueProgress(Stub(state=lambda group, topic: None), "ledger", ["orders"], lambda _: True, 3600)
+    waits_s = [second - progress.caught_up_to(second, second) for second in range(1, 12_000)][3600:]
+    assert 3600 <= min(waits_s) <= max(waits_s) <= 3610

@@ -20,7 +20,7 @@ from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.app import App
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import consumer_counts, dead_letter_counts, start_markers
+from bothends.stores.operations import consumer_counts, dead_letter_counts, saga_rows, start_markers
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import CONTENT_TYPE, OTHER, TOPICS_MAX, Series, Values, client, text
@@ -117,7 +117,7 @@ def gauges(console: Console, numbers: AppStatus, hooks: StatusHooks) -> Values:
             if declared is not None
             else next(one for one in console.app.services if name.startswith(console.prefix(one)))
         )
-        more = database.ask(_more(database.store.admin, consumer["group"], declared.timeout_s if declared is not None else 0.0))
+        more = database.ask(_more(database.store.admin, consumer, declared.timeout_s if declared is not None else 0.0))
         found |= _of_consumer(consumer, more, hooks)
     return {series: [float(value)] for series, value in found.items()}
 
@@ -195,8 +195,8 @@ def _work(one: ConsumerStatus, more: _More, waiting: int, shares: int) -> dict[s
     return {"consumer_work": work, "consumer_useful_workers": min(work, max(shares + more.due_keys, more.busy_workers))}
 
 
-def _more(admin: AdminSteps, group: str, timeout_s: float) -> Steps[_More]:
-    row = next((one for one in (yield from recorded(admin.table)) if one.group == group), None)
+def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Steps[_More]:
+    row = next((one for one in (yield from recorded(admin.table)) if one.group == consumer["group"]), None)
     number = 0 if row is None else row.id
     due_keys, due = yield from consumer_counts.due(admin, number, SOON_S)
     # A start marker that is older than a handler may run was left by a dead worker.
@@ -205,9 +205,10 @@ def _more(admin: AdminSteps, group: str, timeout_s: float) -> Steps[_More]:
     # Workers carry on redrive jobs, so an unfinished one must keep a worker alive.
     with_jobs = yield from consumer_counts.redriving(admin, _JOBS_MAX)
     redriving = int(row is not None and not row.names.isdisjoint(with_jobs))
+    deadlines = (yield from saga_rows.count_due(admin, number, SOON_S)) if "saga" in consumer else 0
     return _More(
-        due=max(due, redriving),
-        due_keys=max(due_keys, redriving),
+        due=max(due + deadlines, redriving),
+        due_keys=max(due_keys, redriving, min(deadlines, 1)),
         dead_by_reason=dead,
         running=len({message for one in markers for message in one.messages}),
         busy_workers=len({one.worker for one in markers}),

@@ -127,7 +127,7 @@ class QueueProgress:
         if self._keeps_up(now - self._complete_at < self._patience_s / 5) and now - self._asked_at < self._patience_s / 4:
             self._quiet_s += now - self._asked_at
         self._asked_at = now
-        if len(self._marks) < _MARKS_MAX and newest > (self._marks[-1][0] if self._marks else self._caught_up_to):
+        if self._has_room() and newest > (self._marks[-1][0] if self._marks else self._caught_up_to):
             self._marks.append((newest, self._quiet_s))
         if self._has_waited():
             # Asking also proves that the broker answers, since an outage makes a worker idle too.
@@ -137,6 +137,13 @@ class QueueProgress:
             while not has_backlog and self._has_waited():
                 self._caught_up_to = self._marks.popleft()[0]
         return self._caught_up_to
+
+    def _has_room(self) -> bool:
+        """The second half of the marks is spread over a whole wait, however long that is."""
+        half = _MARKS_MAX // 2
+        if len(self._marks) < half:
+            return True
+        return len(self._marks) < _MARKS_MAX and self._quiet_s - self._marks[-1][1] >= self._wait_s / half
 
     def _has_waited(self) -> bool:
         return bool(self._marks) and self._quiet_s - self._marks[0][1] >= self._wait_s

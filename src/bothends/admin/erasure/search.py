@@ -323,14 +323,23 @@ class KeySearch:
         admin = database.store.admin
         sagas = {one.id: one for one in self.consumers[database].values() if any(map(is_reply_topic, one.topics))}
         ids = {instance_of(id) for _, id in self._requests} if sagas else set()
+        refs: dict[str, Ref] = dict(self._find_saga_steps(database)) if sagas else {}
         for one in sagas.values():
             if topic in (None, *one.topics) and (row := database.ask(saga_rows.find(admin, one.id, key))) is not None:
-                self._survey.mentions.append((database, Mention("sagas", (one.id, key))))
-                ids.add(row.id)
-        for some in chunks(sorted(ids)):
+                refs[row.id] = (one.id, key)
+        self._survey.mentions += [(database, Mention("sagas", ref)) for ref in refs.values()]
+        for some in chunks(sorted(ids.union(refs))):
             for number, id in database.ask(saga_rows.find_open(admin, some)):
                 name = sagas[number].name if number in sagas else None
                 self._survey.unhandled.append(Unhandled(database.name, "running", topic, id, name, _SAGA))
+
+    def _find_saga_steps(self, database: Database) -> Iterator[tuple[str, Ref]]:
+        """Yields the instances that have stored a command or an undo of the key, by their ids. No other row may know these."""
+        admin = database.store.admin
+        for part in self._scan(database, partial(key_search.saga_instances, admin, self.target.key)):
+            for row in filter(None, (database.ask(saga_rows.find(admin, *ref)) for ref in part.refs)):
+                if names := [step.name for step in row.record.instance.steps if self.target.has_step(step)]:
+                    yield row.id, (row.consumer, row.key.encode(), *names)
 
     def _search_replies(self) -> None:
         """Replies have no key. Those that only tell a caller of the erasure have no content."""

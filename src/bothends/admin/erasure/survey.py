@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple, TypeVar
 
 from bothends.admin.console import Database
 from bothends.codecs.cloudevents import is_name
+from bothends.core.sagas import Step
 from bothends.handling.transactions import dead_letter_topic
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
 from bothends.message import Record
@@ -47,6 +48,10 @@ class Target(NamedTuple):
     def has(self, record: Record, id: str) -> bool:
         key = dict(record.headers).get(dead_letter_topic.KEY) if record.key is None else record.key
         return (id == self.id if key is None else key == self.key) and self.has_topic(record)
+
+    def has_step(self, step: Step) -> bool:
+        key = self.key.decode(errors="surrogateescape")
+        return any(one is not None and one.key == key and self.topic in (None, one.topic) for one in (step.command, step.undo))
 
 
 def name_of(record: Record) -> Name:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -135,6 +135,7 @@ class Delivery(msgspec.Struct, eq=False):
     resent: Resent | None = None
     """Set if it may be an old copy."""
     _quotable: dict[str, str] | None = None
+    _other_bodies: tuple[bytes, ...] = ()
     name: tuple[str, str] = ("", "")
     """(source, id), by which the inbox recognises copies."""
     why: tuple[str, str, str] = ("", "", "")
@@ -203,6 +204,12 @@ class Delivery(msgspec.Struct, eq=False):
         """Redacts a text that may quote this message."""
         return hide_all((self,), text)
 
+    def may_quote(self, bodies: Iterable[bytes]) -> None:
+        """Notes what its handler gets besides the message, so that ``hide`` knows those values too."""
+        if self.redactor:
+            self._other_bodies = tuple(bodies)
+            self._quotable = None
+
     def read_quotable(self, message: Message) -> dict[str, str]:
         if self._quotable is None:
             headers = self.record.headers
@@ -210,6 +217,8 @@ class Delivery(msgspec.Struct, eq=False):
             decoded = self.event is not None or self.problem is not None
             if self.handler is not None and decoded and (others := list(readings(message, self.handler.event))):
                 self._quotable = self.redactor.quotable(message.body, [*headers, *others])
+            for body in self._other_bodies:
+                self._quotable |= self.redactor.quotable(body, ())
         return self._quotable
 
     def to_stored(self, *, reason: str, error: str, fingerprint: str) -> StoredMessage:

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.requests import REPLY_TO
 from bothends.core.sagas import Entry, instance_of, message_id
-from bothends.errors import InvalidEvent, Transient
-from bothends.events import event
+from bothends.errors import InvalidEvent, Permanent, Transient
+from bothends.events import describe, event
 from bothends.ids import derived_id
 from bothends.message import Message
 from bothends.service.sagas.definition import Definition
@@ -61,6 +61,7 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
     by_key = scope.own(sagas.lock_or_add(texts, config.number, {one.key: one.id for one in arrivals if one.key is not None}))
     keys = {row.id: row.key for row in by_id}
     rows = {row.key: row for row in by_id + by_key}
+    scope.delivery.may_quote(body for row in rows.values() for body in row.record.instance.list_bodies())
     changed: dict[str, SagaRow] = {}
     for value, message, key, id in arrivals:
         signal: Signal
@@ -77,6 +78,12 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
             signal = Event(value)
         assert row is not None
         change = advance(saga, row.key, row.record.instance, signal, row.age_s)
+        if not change.handled and "replyto" in message.extensions and describe(type(value)).command:
+            raise Permanent(
+                f"saga {saga.name} has not carried out this command ({change.note}), and its sender must not think so; redrive "
+                f"it if the instance has started since, or else do it by hand and discard it",
+                reason="saga_not_handled",
+            )
         if change.instance != row.record.instance or change.handled or change.note:
             _warn(change, message)
             changed[row.key] = row

@@ -14,7 +14,8 @@ from bothends.errors import ConfigError, Permanent
 from bothends.events import describe
 from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import Change, Outgoing, SagaContext
-from bothends.service.sagas.values import pack_state, pack_value, read_unstored, unpack, unpack_state
+from bothends.service.sagas.unstored import UnstoredAttributes
+from bothends.service.sagas.values import pack_state, pack_value, unpack
 
 __all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "Answer", "Due", "Event", "Signal", "advance"]
 
@@ -173,9 +174,8 @@ def _tell(saga: Definition, change: Change, message: object) -> None:
 
 def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any], object], message: object) -> None:
     before = change.instance.state
-    state = unpack_state(before, saga.state)
-    derived = read_unstored(state)
-    context = SagaContext(saga, change, state)
+    unstored = UnstoredAttributes(before, saga.state)
+    context = SagaContext(saga, change, unstored.state)
     try:
         result = handler(message, context)
     finally:
@@ -189,11 +189,7 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
         )
     change.handled.append(type(message))
     change.update(state=pack_state(context.state, saga.state, before))
-    change.lost += [
-        name
-        for name, value in read_unstored(context.state).items()
-        if name not in derived or (context.state is state and derived[name] is not value)
-    ]
+    change.lost += unstored.find_lost(context.state, change.instance.state)
 
 
 def _send_next_undo(change: Change) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from inspect import getattr_static
 from typing import Any
 
 import msgspec
@@ -15,10 +14,9 @@ from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.events import EventType, describe
 from bothends.message import Message
 
-__all__ = ["find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "read_unstored", "unpack", "unpack_state"]
+__all__ = ["find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-_FIELD_LISTS = ("__dataclass_fields__", "__struct_fields__", "model_fields")
 
 
 def pack_outgoing(message: object, service: str) -> Packed:
@@ -60,18 +58,6 @@ def pack_state(state: object, declared: EventType, before: Packed | None) -> Pac
     if before is None or before.body == packed.body or not (unknown := find_unknown_fields(before, declared)):
         return packed
     return msgspec.structs.replace(packed, body=msgspec.json.encode(unknown | _fields(packed.body)))
-
-
-def read_unstored(state: object) -> dict[str, object]:
-    """Returns the attributes that are neither fields nor cached properties. It computes no property."""
-    cls = type(state)
-    fields = next((getattr(cls, name) for name in _FIELD_LISTS if hasattr(cls, name)), ())
-    attributes = getattr(state, "__dict__", {}) | (getattr(state, "__pydantic_private__", None) or {})
-    return {
-        name: value
-        for name, value in attributes.items()
-        if name not in fields and not hasattr(getattr_static(cls, name, None), "__get__")
-    }
 
 
 def find_unknown_fields(state: Packed, declared: EventType) -> dict[str, msgspec.Raw]:

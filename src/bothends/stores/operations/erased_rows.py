@@ -182,7 +182,8 @@ def erase_mention(admin: AdminSteps, mention: Mention) -> Steps[None]:
     elif mention.table == "audit":
         yield admin.change("update {s}.audit set target = 'an erased key', reason = '' where id = :id", id=mention.ref[0])
     elif mention.table == "sagas":
-        yield from saga_rows.delete(admin, *mention.ref)
+        consumer, key, *steps = mention.ref
+        yield from saga_rows.delete_steps(admin, consumer, key, steps) if steps else saga_rows.delete(admin, consumer, key)
     elif mention.table == "resent_keys":
         topic, key = mention.ref
         yield admin.change("delete from {s}.resent_keys where topic = :topic and key = :key", topic=topic, key=key)

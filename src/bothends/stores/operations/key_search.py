@@ -46,6 +46,7 @@ __all__ = [
     "lane_owners",
     "mentions",
     "received_rows",
+    "saga_instances",
     "task_calls",
     "waiting_for_debezium",
 ]
@@ -84,6 +85,7 @@ _KEYS = {
     "effects": ("consumer", "message_id", "source", "name"),
     "inbox": ("id", "source"),  # of one consumer
     "requests": ("id", "source"),
+    "sagas": ("consumer", "key"),
 }
 ROWS_READ, ROWS_RETURNED = 5_000, 100
 PAGES_READ, PAGES_RETURNED = 50, 4
@@ -137,6 +139,7 @@ class Part:
     events: Sequence[EventRow] = ()
     received: Sequence[ReceivedRow] = ()
     names: Sequence[Name] = ()
+    refs: Sequence[Ref] = ()
 
 
 class Mention(NamedTuple):
@@ -144,6 +147,7 @@ class Mention(NamedTuple):
 
     table: Literal["runs", "sessions", "resent_keys", "audit", "sagas"]
     ref: Ref
+    """If only some steps of a saga's instance have the key, their names follow its primary key."""
 
 
 def _read_part(
@@ -244,6 +248,13 @@ def digest_rows(admin: AdminSteps, table: DigestTable, consumer: int | None, dig
         digest=digest,
     )
     return Part(end, names=[(source, id) for _, (source, id) in matches])
+
+
+def saga_instances(admin: AdminSteps, key: bytes, after: Ref | None) -> Steps[Part]:
+    """Returns the instances that seem to have stored a message of this key."""
+    marker = msgspec.msgpack.encode("key") + msgspec.msgpack.encode(key.decode(errors="replace"))
+    matches, end = yield from _read_part(admin, "sagas", "e.id", admin.contains("e.record", "marker"), after, marker=marker)
+    return Part(end, refs=[ref for ref, _ in matches])
 
 
 def task_calls(admin: AdminSteps, id: str) -> Steps[list[tuple[str, str]]]:

@@ -8,13 +8,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal
 
+import msgspec
+
 from bothends.core.capped_counts import at_least
 from bothends.stores.common.sagas import COLUMNS, SagaRow, row_of
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, counted
 from bothends.stores.steps import Steps
 
-__all__ = ["Selection", "count_open", "count_troubles", "delete", "find", "find_open", "page"]
+__all__ = ["Selection", "count_due", "count_open", "count_troubles", "delete", "delete_steps", "find", "find_open", "page"]
 
 Selection = Literal["open", "stuck", "all"]
 _CONDITIONS = {"open": "closed is null", "stuck": "closed is null and alarm_at <= {unix}", "all": "true"}
@@ -50,6 +52,12 @@ def count_open(admin: AdminSteps, consumer: int) -> Steps[int]:
     return counted(admin, "{s}.sagas where consumer = :consumer and closed is null order by key", consumer=consumer)
 
 
+def count_due(admin: AdminSteps, consumer: int, within_s: float) -> Steps[int]:
+    """Counts the instances with a deadline that a worker must fire within this time."""
+    rows = "{s}.sagas where consumer = :consumer and fire_at <= {unix} + :within_s order by fire_at"
+    return counted(admin, rows, consumer=consumer, within_s=within_s)
+
+
 def count_troubles(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     """Counts the instances that need a person, by their trouble, up to ``COUNT_MAX`` in all."""
     found = yield admin.sql(
@@ -67,4 +75,19 @@ def delete(admin: AdminSteps, consumer: int, key: bytes) -> Steps[None]:
         "delete from {s}.sagas where consumer = :consumer and key = :key and (closed is not null or status = 'unstarted')",
         consumer=consumer,
         key=key,
+    )
+
+
+def delete_steps(admin: AdminSteps, consumer: int, key: bytes, names: Sequence[str]) -> Steps[None]:
+    """Inside. Takes these steps out of a closed instance. The rest stays, so that its key does not start again."""
+    row = yield from find(admin, consumer, key, lock=True)
+    if row is None or not row.record.instance.is_closed:
+        return
+    steps = tuple(step for step in row.record.instance.steps if step.name not in names)
+    row.record.instance = msgspec.structs.replace(row.record.instance, steps=steps)
+    yield admin.change(
+        "update {s}.sagas set record = :record where consumer = :consumer and key = :key",
+        consumer=consumer,
+        key=key,
+        record=msgspec.msgpack.encode(row.record),
     )
