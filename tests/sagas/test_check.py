@@ -15,6 +15,11 @@ from bothends.sagas.search import search_from_samples
 from bothends.service.sagas.machine import CARRIED_OUT, Answer, Due, Event, advance
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
 
+
+async def abort_later(s):
+    s.abort()
+
+
 COUNTER = itertools.count()
 MISTAKES = {
     "no end": ({"booked": lambda e, s: None}, "SAGA_NEVER_ENDS", "waits for nothing"),
@@ -27,6 +32,7 @@ MISTAKES = {
     "endless": ({"booked": lambda e, s: s.send(Book("a"), undo=None)}, "SAGA_NEVER_ENDS", "for ever"),
     "impure": ({"failed": lambda e, s: s.abort(Ended(s.key, str(next(COUNTER))))}, "SAGA_IMPURE", "two runs differ"),
     "no field": ({"cancelled": lambda e, s: setattr(s.state, "cents", 5)}, "SAGA_IMPURE", "cents is no field"),
+    "no await": ({"cancelled": lambda e, s: abort_later(s) and None}, "SAGA_RAISES", "abort_later"),
     "overtaken": (
         {"booked": lambda e, s: s.expect(Cancelled, within=HOUR), "cancelled": lambda e, s: None},
         "SAGA_NEVER_ENDS",

@@ -255,3 +255,12 @@ def test_an_error_shows_no_redacted_value_that_the_instance_has_stored(quoted):
         h.advance(HOUR).settle()
         [(error,)] = db.execute("select error from bothends_dead_letters").fetchall()
     assert ("[redacted]" in error, "secret" in error) == (True, False)
+
+
+def test_a_coroutine_that_never_runs_fails_the_handler(world):
+    async def abort_later(s):
+        s.abort()
+
+    world.deploy(cancelled=lambda e, s: abort_later(s) and None).add(Wanted("t"), Cancelled("t"))
+    world.h.advance(HOUR / 2).settle()
+    assert ["abort_later" in one.error for one in world.h.dead] == [True]

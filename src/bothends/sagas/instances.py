@@ -11,6 +11,7 @@ from bothends.admin.keys import receiver_of
 from bothends.core.sagas import Step, message_id
 from bothends.core.times import rfc3339
 from bothends.errors import BothendsError, ConfigError
+from bothends.handling.running.missing_awaits import watch_dropped
 from bothends.repairs.audit import Actor, audit
 from bothends.repairs.errors import NotThere, Refused
 from bothends.service.sagas.definition import AbortRequested, Definition
@@ -132,6 +133,7 @@ class Instances:
     def _apply(self, row: SagaRow, signal: Signal) -> Steps[str]:
         saga = self.definition
         assert self._receiver is not None
+        watch_dropped()
         try:
             change = advance(saga, row.key, row.record.instance, signal, row.age_s)
         except BothendsError:

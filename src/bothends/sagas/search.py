@@ -14,6 +14,7 @@ from typing import Any, Literal, NamedTuple
 from bothends.core.sagas import Instance, Packed
 from bothends.errors import Permanent
 from bothends.events import describe
+from bothends.handling.running.missing_awaits import watch_dropped
 from bothends.sagas.endings import EmittedUnknown, SagaEnd
 from bothends.sagas.moves import Move, Moves, Node
 from bothends.service.handlers import name_of
@@ -128,6 +129,7 @@ class _Search:
         self._seen: set[Hashable] = set()
         self._queue: deque[Visit] = deque()
         self._counts_undos = False
+        watch_dropped()
 
     def run(self) -> None:
         outcome = self._outcome

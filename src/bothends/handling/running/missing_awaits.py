@@ -100,12 +100,17 @@ def _get_coroutine_state(made: Any) -> str:
 @cache
 def watch_dropped() -> None:
     """Fails a run in which a coroutine is dropped that has its context, session or connection and never began. Replaces the
-    function with which CPython warns of that, since a warning is filtered, and shown once per line."""
+    function with which CPython warns of that, since a warning is filtered, and shown once per line.
+
+    A context that is also used without a run, as a saga's is, gets the name in its slot ``_bothends_dropped``."""
     plain = getattr(warnings, "_warn_unawaited_coroutine", None)
 
     def dropped(coroutine: Any) -> None:
         run = RUNNING.get()
-        if run is not None and not run.over and _uses_objects_of_run(run, coroutine):
+        given = _list_given(coroutine)
+        if told := [one for one in given if "_bothends_dropped" in vars(type(one)) and not one._is_over]:
+            told[0]._bothends_dropped = coroutine.__qualname__
+        elif run is not None and not run.over and _has_object_of_run(run, given):
             run.expected.append((coroutine.__qualname__, _DROPPED))
         elif plain is not None and (coroutine.cr_origin is not None or plain.__module__ not in ("warnings", "_py_warnings")):
             plain(coroutine)
@@ -115,15 +120,18 @@ def watch_dropped() -> None:
     vars(warnings)["_warn_unawaited_coroutine"] = dropped
 
 
-def _uses_objects_of_run(run: object, coroutine: Any) -> bool:
-    """Returns whether a coroutine was given the run's context, or a watched session or connection. Looks at its arguments and
-    their attributes, without executing any code of theirs."""
+def _list_given(coroutine: Any) -> list[Any]:
+    """Returns a coroutine's arguments and their attributes, without executing any code of theirs."""
     frame = coroutine.cr_frame
     if frame is None or frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARIES:
-        return False
+        return []
     values = list(frame.f_locals.values())
     values += gc.get_referents(*values)
-    values += gc.get_referents(*(one for one in values if type(one) is dict))
+    return values + gc.get_referents(*(one for one in values if type(one) is dict))
+
+
+def _has_object_of_run(run: object, values: list[Any]) -> bool:
+    """Returns whether one of these is the run's context, or a watched session or connection."""
     return any(
         one._scope is run if issubclass(type(one), _CONTEXTS) else "bothends_expects" in vars(type(one)) for one in values
     )

@@ -10,7 +10,7 @@ from bothends.codecs.casts import DROPPED
 from bothends.codecs.requests import Failed
 from bothends.core.on_dead import DOUBTFUL_REASONS
 from bothends.core.sagas import Instance, Step
-from bothends.errors import ConfigError, Permanent
+from bothends.errors import ConfigError, NotAwaited, Permanent
 from bothends.events import describe
 from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import Change, Outgoing, SagaContext
@@ -180,6 +180,8 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
         result = handler(message, context)
     finally:
         context._is_over = True
+    if name := context._bothends_dropped:
+        raise NotAwaited(f"saga {saga.name}: the handler called {name}, which has not run; write it without async")
     if result is not None:
         if inspect.iscoroutine(result):
             result.close()
