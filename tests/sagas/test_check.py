@@ -166,3 +166,18 @@ def test_a_change_inside_an_attribute_that_is_no_field_is_a_finding(is_replaced)
 
     report = str(explore_saga(declare(state=State, cancelled=cancelled)[1]))
     assert ("_seen is no field" in report, "_always_new" in report) == (True, False)
+
+
+def test_derived_objects_that_cannot_be_compared_are_no_finding():
+    @dataclasses.dataclass
+    class State:
+        email: str = ""
+
+        def __post_init__(self):
+            self.letters = [object() for _ in self.email]
+
+    saga = Service("travel").saga("trips", state=State, key="trip")
+    saga.starts(Wanted)(lambda e, s: setattr(s, "state", State(e.email)) or s.finish())
+    saga.sample(Wanted("t"))
+    report = explore_saga(saga)
+    assert report, str(report)

@@ -218,15 +218,23 @@ def test_a_log_line_of_a_batch_shows_no_part_of_a_redacted_value(world, caplog, 
     assert [one.getMessage() for one in caplog.records if one.name == "travel"] == ["for [redacted]"] * 3
 
 
-@pytest.mark.parametrize("has_started", [True, False])
-def test_an_undo_that_reaches_no_handler_of_another_saga_is_not_done(world, has_started):
+def agency_with_saga(starts, begin):
     agency = Service("agency")
     agency.consumer("parts").handle(Book)(lambda e, ctx: ctx.reply(Booked() if e.part == "a" else Full()))
     saga = agency.saga("returns", state=Trip, key=lambda e: "all")
-    saga.starts(Wanted if has_started else Cancelled)(lambda e, s: s.finish())
+    saga.starts(starts)(begin)
     saga.on(Free)(abort)
-    world.deploy(agency).add(Wanted("t"))
-    assert [one.reason for one in world.h.dead] == ["saga_not_handled"]
+    return agency
+
+
+def test_a_command_that_is_early_waits_for_the_start(world):
+    world.deploy(agency_with_saga(Cancelled, lambda e, s: s.expect(Free))).add(Wanted("t"))
+    world.add(Cancelled("t"))
+    assert (sorted(world.ended), world.h.dead) == (["Free", "Full"], [])
+
+
+def test_an_undo_that_another_saga_ignores_is_not_done(world):
+    world.deploy(agency_with_saga(Wanted, lambda e, s: s.finish())).add(Wanted("t"))
     assert [(one.status, one.trouble) for one in world.steps("t")] == [("undoing", "undo_failed"), ("refused", None)]
 
 
@@ -264,3 +272,25 @@ def test_a_coroutine_that_never_runs_fails_the_handler(world):
     world.deploy(cancelled=lambda e, s: abort_later(s) and None).add(Wanted("t"), Cancelled("t"))
     world.h.advance(HOUR / 2).settle()
     assert ["abort_later" in one.error for one in world.h.dead] == [True]
+
+
+def test_a_stored_value_is_redacted_under_the_name_that_an_upcaster_gives_it(world):
+    @event("contact")
+    @dataclass
+    class Old:
+        contact: str = "secret mail"
+
+    @event("contact", version=2)
+    @dataclass
+    class New:
+        email: str = ""
+
+    upcast(Old, New)(lambda old: New(old.contact))
+
+    def fail(e, s):
+        raise Permanent(f"cannot take {s.state}")
+
+    world.deploy(state=Old, start=lambda e, s: s.expect(Cancelled)).add(Wanted("t"))
+    world.deploy(state=New, cancelled=fail).add(Cancelled("t"))
+    [dead] = world.h.dead
+    assert "New(email='[redacted]')" in dead.error

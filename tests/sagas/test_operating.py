@@ -5,10 +5,9 @@ from dataclasses import make_dataclass
 
 import pytest
 
-from bothends import ConfigError, Service
+from bothends import Service
 from bothends.codecs.requests import Failed
 from bothends.stores import open_store
-from bothends.worker.registration import register
 from tests.cli.conftest import Cli
 from tests.sagas import trips
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Free, Wanted, declare
@@ -131,21 +130,6 @@ def test_a_deadline_that_is_due_soon_asks_for_a_worker(world, bothends):
     assert asks_for(1)
 
 
-def test_no_worker_leaves_the_topic_in_which_open_instances_are_answered(world):
-    def start_with(replies):
-        [consumer] = declare(replies=replies)[0].consumers.values()
-        store = open_store(world.url)
-        broker = world.h.broker.grouped(store)
-        return register(consumer, store, broker, prefix="", adopt=False, services=None, go_on=lambda: True)
-
-    world.deploy().add(Wanted("t", "a"))
-    assert start_with(None) is not None
-    with pytest.raises(ConfigError, match=r"1 open instance.*replies='travel.trips.replies'"):
-        start_with("tidy.replies")
-    world.answer(Book("a"), Booked())
-    assert start_with("tidy.replies") is not None
-
-
 def test_a_command_that_only_an_instance_has_is_found_under_its_own_key(world, bothends):
     world.add(Wanted("t"))
     bothends("erase", "--key", "a", "--unhandled", "--yes", status=1)
@@ -158,3 +142,11 @@ def test_a_command_that_only_an_instance_has_is_found_under_its_own_key(world, b
     assert [one.undo.key for one in world.steps()] == ["b"]
     world.add(Wanted("t", "c"))
     assert Book("c") not in world.h.published(Book)
+
+
+def test_a_stored_command_without_a_key_is_erased_under_its_id(world, bothends):
+    world.add(Wanted("t"))
+    world.answer(Book("a"), Booked())
+    world.answer(Book("b"), Booked())
+    bothends("erase", "--key", bothends.json("sagas", "show", "trips", "t")["steps"][0]["message_id"], "--yes")
+    assert [one.name for one in world.steps()] == ["part.book#2"]

@@ -112,10 +112,6 @@ class Instance(Struct, frozen=True, omit_defaults=True):
         """Whether no message can change it any more."""
         return self.stage in ("finished", "aborted") and not any(step.is_unsettled for step in self.steps)
 
-    def list_bodies(self) -> list[bytes]:
-        """Returns all that it has stored and can give to a handler."""
-        return [one.body for one in (self.state, *self.early, *(step.command for step in self.steps)) if one is not None]
-
     def deadlines(self) -> list[tuple[float, str]]:
         """Returns the time and the name of each deadline, the earliest first."""
         timed: list[Step | Wait] = [*(step for step in self.steps if step.is_awaited), *self.waits]

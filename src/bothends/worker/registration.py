@@ -13,9 +13,7 @@ from functools import partial
 
 from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
 from bothends.brokers.queue.refusing import check_consumer
-from bothends.codecs.requests import is_reply_topic
 from bothends.config.urls import address_of
-from bothends.core.display import amount
 from bothends.deprecated.retry_mode import asks_to_block
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.handling.running.sqlalchemy_orm import check_factory
@@ -30,9 +28,8 @@ from bothends.stores.common.hosts import Connect
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
 from bothends.stores.consumer_history import has_inbox_rows
-from bothends.stores.consumers import Recorded, recorded
+from bothends.stores.consumers import recorded
 from bothends.stores.inbox_types import RegisteredConsumer
-from bothends.stores.operations.saga_rows import count_open
 from bothends.stores.received_manifests import has_open
 from bothends.stores.steps import run
 from bothends.telemetry import logs
@@ -41,6 +38,7 @@ from bothends.worker.hooks import Inherited, MakeUpgrade
 from bothends.worker.maintenance import process_name
 from bothends.worker.moved_handlers import check_moves, handler_names
 from bothends.worker.renamed_consumers import find_consumer_row
+from bothends.worker.reply_topics import check_reply_topic
 from bothends.worker.stall_detector import note_start
 
 __all__ = ["Registration", "check_configuration", "claim_group", "register"]
@@ -119,7 +117,7 @@ def register(
         has_backlog = partial(_has_backlog, broker, group) if broker.features.positions else None
         run(check_moves(store.admin, consumer, prefix, known, there, services, has_backlog), connection)
         if known is not None and group == known.group:  # a detached copy must be free to leave its original's answers
-            _check_replies_are_read(consumer, store, connection, known)
+            run(check_reply_topic(store.admin, consumer, known), connection)
         if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
             broker.claim(group, database, adopt=adopt)  # before anything is recorded, since the group may be taken
         if known is not None and make_upgrade is not None:
@@ -157,16 +155,6 @@ def register(
     finally:
         connection.rollback()
         connection.close()
-
-
-def _check_replies_are_read(consumer: Consumer, store: Store, connection: Connection, known: Recorded) -> None:
-    """Raises ConfigError if the consumer would leave the topic in which the open instances of its saga are answered."""
-    left = [topic for topic in known.topics if is_reply_topic(topic) and topic not in consumer.topics]
-    if left and (count := run(count_open(store.admin, known.id), connection)):
-        raise ConfigError(
-            f"saga {consumer.name} has {amount(count, 'open instance')}, whose answers nobody would read; declare it with "
-            f"replies={left[0]!r} until `bothends sagas list` shows none"
-        )
 
 
 def _record_declaration(

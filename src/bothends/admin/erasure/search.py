@@ -336,9 +336,10 @@ class KeySearch:
     def _find_saga_steps(self, database: Database) -> Iterator[tuple[str, Ref]]:
         """Yields the instances that have stored a command or an undo of the key, by their ids. No other row may know these."""
         admin = database.store.admin
-        for part in self._scan(database, partial(key_search.saga_instances, admin, self.target.key)):
+        read = partial(key_search.saga_instances, admin, self.target.key, instance_of(self.target.id or ""))
+        for part in self._scan(database, read):
             for row in filter(None, (database.ask(saga_rows.find(admin, *ref)) for ref in part.refs)):
-                if names := [step.name for step in row.record.instance.steps if self.target.has_step(step)]:
+                if names := [step.name for step in row.record.instance.steps if self.target.has_step(row.id, step)]:
                     yield row.id, (row.consumer, row.key.encode(), *names)
 
     def _search_replies(self) -> None:

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple, TypeVar
 
 from bothends.admin.console import Database
 from bothends.codecs.cloudevents import is_name
-from bothends.core.sagas import Step
+from bothends.core.sagas import Step, message_id
 from bothends.handling.transactions import dead_letter_topic
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
 from bothends.message import Record
@@ -49,9 +49,13 @@ class Target(NamedTuple):
         key = dict(record.headers).get(dead_letter_topic.KEY) if record.key is None else record.key
         return (id == self.id if key is None else key == self.key) and self.has_topic(record)
 
-    def has_step(self, step: Step) -> bool:
-        key = self.key.decode(errors="surrogateescape")
-        return any(one is not None and one.key == key and self.topic in (None, one.topic) for one in (step.command, step.undo))
+    def has_step(self, instance: str, step: Step) -> bool:
+        sent = {message_id(instance, step.name, "do"): step.command, message_id(instance, step.name, "undo"): step.undo}
+        return any(
+            (id if one.key is None else one.key).encode() == self.key and self.topic in (None, one.topic)
+            for id, one in sent.items()
+            if one is not None
+        )
 
 
 def name_of(record: Record) -> Name:

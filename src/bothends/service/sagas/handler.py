@@ -11,14 +11,15 @@ from msgspec.structs import replace
 
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.requests import REPLY_TO
-from bothends.core.sagas import Entry, instance_of, message_id
-from bothends.errors import InvalidEvent, Permanent, Transient
-from bothends.events import describe, event
+from bothends.core.sagas import Entry, Instance, instance_of, message_id
+from bothends.errors import InvalidEvent, Transient
+from bothends.events import event
 from bothends.ids import derived_id
 from bothends.message import Message
 from bothends.service.sagas.definition import Definition
 from bothends.service.sagas.machine import Answer, Due, Event, Signal, advance
 from bothends.service.sagas.saga_context import Change, Outgoing
+from bothends.service.sagas.values import list_readings
 from bothends.stores.common import sagas
 from bothends.stores.common.sagas import SagaRow
 from bothends.telemetry import logs
@@ -52,8 +53,8 @@ def request_of(message: Message) -> str:
     return message.extensions.get("requestid", message.id)
 
 
-def handle(saga: Definition, values: Sequence[object], messages: Sequence[Message], scope: Any) -> None:
-    """Several of the messages may belong to one instance."""
+def handle(saga: Definition, values: Sequence[object], messages: Sequence[Message], scope: Any) -> list[str]:
+    """Several of the messages may belong to one instance. Returns a note for each that was ignored."""
     config = scope.runner.config
     texts = config.store.admin
     arrivals = list(_address(saga, values, messages, config.id_name))
@@ -61,8 +62,9 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
     by_key = scope.own(sagas.lock_or_add(texts, config.number, {one.key: one.id for one in arrivals if one.key is not None}))
     keys = {row.id: row.key for row in by_id}
     rows = {row.key: row for row in by_id + by_key}
-    scope.delivery.may_quote(body for row in rows.values() for body in row.record.instance.list_bodies())
+    scope.delivery.may_quote(body for row in rows.values() for body in _list_stored(saga, row.record.instance))
     changed: dict[str, SagaRow] = {}
+    ignored = []
     for value, message, key, id in arrivals:
         signal: Signal
         if key is None:
@@ -78,18 +80,15 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
             signal = Event(value)
         assert row is not None
         change = advance(saga, row.key, row.record.instance, signal, row.age_s)
-        if not change.handled and "replyto" in message.extensions and describe(type(value)).command:
-            raise Permanent(
-                f"saga {saga.name} has not carried out this command ({change.note}), and its sender must not think so; redrive "
-                f"it if the instance has started since, or else do it by hand and discard it",
-                reason="saga_not_handled",
-            )
+        if change.is_ignored and not change.handled:  # a start's note may be about an early event
+            ignored.append(change.note)
         if change.instance != row.record.instance or change.handled or change.note:
             _warn(change, message)
             changed[row.key] = row
             for made in record_change(saga, row, change, message.id, partial(scope.make_row_for, message)):
                 scope._buffer_outbox_row(made)
     scope.own(sagas.save(texts, changed.values()))
+    return ignored
 
 
 def _address(saga: Definition, values: Sequence[object], messages: Sequence[Message], consumer: str) -> Iterator[_Arrival]:
@@ -101,9 +100,20 @@ def _address(saga: Definition, values: Sequence[object], messages: Sequence[Mess
             yield _Arrival(value, message, saga.key_of(value), derived_id(message.source, message.id, consumer, -1))
 
 
+def _list_stored(saga: Definition, instance: Instance) -> Iterator[bytes]:
+    """Yields all that an instance has stored and can give to a handler."""
+    if instance.state is not None:
+        yield from list_readings(instance.state, saga.state)
+    for early in instance.early:
+        yield from list_readings(early, saga.messages.get(early.type))
+    for step in instance.steps:
+        if step.is_awaited and (declared := saga.steps.get(step.command.type)) is not None:
+            yield from list_readings(step.command, declared.command)
+
+
 def _warn(change: Change, message: Message) -> None:
     about = {"id": message.id, "key": message.key, "correlation_id": message.correlation_id}
-    if change.note.startswith("ignored"):
+    if change.is_ignored:
         _log.warning("saga_event_ignored", effect=change.note, **about)
     if change.lost:
         _log.warning(

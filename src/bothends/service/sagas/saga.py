@@ -154,7 +154,9 @@ class Saga(Generic[S]):
 
         def function(given: Any, ctx: Any) -> None:
             if declared.command:  # its reply needs a call of its own
-                handle(self.definition, [given], [ctx.message], ctx._scope)
+                for note in handle(self.definition, [given], [ctx.message], ctx._scope):
+                    if "replyto" in ctx.message.extensions:  # without a reply it would count as carried out
+                        ctx.reply(Failed("dropped", note))
             else:
                 handle(self.definition, given, ctx.messages, ctx._scope)
 

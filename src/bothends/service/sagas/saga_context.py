@@ -43,6 +43,10 @@ class Change:
     lost: list[str] = field(default_factory=list)
     """The attributes that they have given the state, and that are not stored."""
 
+    @property
+    def is_ignored(self) -> bool:
+        return self.note.startswith("ignored")
+
     def update(self, **values: Any) -> None:
         self.instance = replace(self.instance, **values)
 

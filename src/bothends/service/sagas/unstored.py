@@ -25,29 +25,24 @@ class UnstoredAttributes:
 
     def find_lost(self, state: object, packed: Packed | None) -> list[str]:
         """Returns the attributes that the handler has changed, and that reading ``packed`` does not bring back."""
-        if not (changed := self._find_changed(state)):
-            return []
-        try:
-            restored = self._read_anew(packed)
-        except Undecodable:
-            return list(changed)
-        return [name for name, value in changed.items() if name not in restored or not _are_equal(restored[name], value)]
-
-    def _find_changed(self, state: object) -> dict[str, object]:
-        """Of a value that differs between two readings, such as a lock, only a replacement can be seen."""
         if not (attributes := _read_attributes(state)):
-            return {}
-        first, second = self._read_anew(self._packed), self._read_anew(self._packed)
-        return {
-            name: value
-            for name, value in attributes.items()
-            if name not in self._given
-            or (state is self.state and value is not self._given[name])
-            or (_are_equal(first.get(name), second.get(name)) and not _are_equal(first.get(name), value))
-        }
+            return []
+        before, after = self._read_comparable(self._packed), self._read_comparable(packed)
+        lost = []
+        for name, value in attributes.items():
+            is_assigned = name not in self._given or (state is self.state and value is not self._given[name])
+            is_changed = name in before and name in after and not _are_equal(before[name], value)
+            if (is_assigned or is_changed) and not (name in after and _are_equal(after[name], value)):
+                lost.append(name)
+        return lost
 
-    def _read_anew(self, packed: Packed | None) -> dict[str, object]:
-        return _read_attributes(unpack_state(packed, self._declared))
+    def _read_comparable(self, packed: Packed | None) -> dict[str, object]:
+        """Leaves out values that differ between two readings, such as a lock. Of those only an assignment can be seen."""
+        try:
+            first, second = (_read_attributes(unpack_state(packed, self._declared)) for _ in range(2))
+        except Undecodable:  # the next handler reports that, if there is one
+            return {}
+        return {name: value for name, value in first.items() if _are_equal(value, second.get(name))}
 
 
 def _read_attributes(state: object) -> dict[str, object]:

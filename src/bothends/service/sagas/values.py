@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from bothends.codecs.casts import DROPPED, event_of
+from bothends.codecs.casts import DROPPED, event_of, readings
 from bothends.codecs.json import encode
 from bothends.codecs.outbox_rows import LIMITS, outbox_row
 from bothends.core.sagas import Packed
@@ -14,7 +14,7 @@ from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.events import EventType, describe
 from bothends.message import Message
 
-__all__ = ["find_unknown_fields", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
+__all__ = ["find_unknown_fields", "list_readings", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -38,7 +38,18 @@ def unpack(packed: Packed, declared: EventType) -> Any:
             f"{packed.type} is stored with version {packed.version}, and this code knows up to {declared.version}; let a "
             f"worker of the newer release handle it"
         )
-    return event_of(Message("", "", packed.type, headers=packed.headers, body=packed.body, version=packed.version), declared)
+    return event_of(_as_message(packed), declared)
+
+
+def list_readings(packed: Packed, declared: EventType | None) -> list[bytes]:
+    """Returns the stored body, and what its codec and upcasters make of it."""
+    if declared is None or (packed.version == declared.version and declared.codec is None):
+        return [packed.body]
+    return [packed.body, *(body for _, body in readings(_as_message(packed), declared))]
+
+
+def _as_message(packed: Packed) -> Message:
+    return Message("", "", packed.type, headers=packed.headers, body=packed.body, version=packed.version)
 
 
 def unpack_state(packed: Packed | None, declared: EventType) -> Any:

@@ -250,10 +250,11 @@ def digest_rows(admin: AdminSteps, table: DigestTable, consumer: int | None, dig
     return Part(end, names=[(source, id) for _, (source, id) in matches])
 
 
-def saga_instances(admin: AdminSteps, key: bytes, after: Ref | None) -> Steps[Part]:
-    """Returns the instances that seem to have stored a message of this key."""
+def saga_instances(admin: AdminSteps, key: bytes, id: str, after: Ref | None) -> Steps[Part]:
+    """Returns the instances that seem to have stored a message of this key, and the one with this id."""
     marker = msgspec.msgpack.encode("key") + msgspec.msgpack.encode(key.decode(errors="replace"))
-    matches, end = yield from _read_part(admin, "sagas", "e.id", admin.contains("e.record", "marker"), after, marker=marker)
+    condition = f"e.id = {_ID} or {admin.contains('e.record', 'marker')}"
+    matches, end = yield from _read_part(admin, "sagas", "e.id", condition, after, marker=marker, id=id)
     return Part(end, refs=[ref for ref, _ in matches])
 
 
