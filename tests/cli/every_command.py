@@ -28,7 +28,7 @@ import os
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
-from bothends import Context, Limit, Retry, Service, command, event
+from bothends import Context, Limit, Retry, Service, StepFailed, TimedOut, command, event
 from bothends.explorer import case
 
 @event("order.placed", key="order", topic="NAME.events")
@@ -47,6 +47,20 @@ class Changed:
 @dataclass(frozen=True)
 class Quote:
     order: str
+
+@event("order.wanted", key="order", topic="NAME.events")
+@dataclass(frozen=True)
+class Wanted:
+    order: str = ""
+
+@command("order.ship", receiver="nobody", topic="NAME.commands")
+@dataclass(frozen=True)
+class Ship:
+    order: str
+
+@event("order.shipped")
+@dataclass(frozen=True)
+class Shipped: ...
 
 service = Service("NAME", replies="NAME.replies", outbox_keep=KEEP)
 stock = service.consumer("stock", owner="team", retry=Retry(attempts=1, then="hold"))
@@ -79,6 +93,13 @@ def wait(placed: Placed, ctx: Context) -> None:
     if placed.sku == "replaced":
         note("replaced")
 
+shipping = service.saga("shipping", state=Wanted, key="order", owner="team")
+shipping.step(Ship, done=Shipped)
+shipping.starts(Wanted)(lambda e, s: s.send(Ship(s.key), undo=None, within=timedelta(seconds=1 if s.key == "due" else 3000)))
+shipping.on(Shipped)(lambda e, s: s.finish())
+shipping.on(StepFailed, TimedOut)(lambda e, s: s.abort())
+shipping.sample(Wanted("checked"))
+
 @case
 def an_order(db):
     return [Placed("checked", "a")]
@@ -105,8 +126,10 @@ def run_every_command(
 ) -> None:
     """Asserts the result of each command, and fails if the command line has one that is neither run nor in ``NO_SERVER``.
 
-    The service is called ``name``. Its topics are NAME.events, NAME.commands and NAME.replies, and its consumers NAME.stock,
-    .slow, .quotes, .old and .replies. The commands in ``for_admin`` get the admin's URLs, which default to the others; `demo`
+    The service is called ``name``. Its topics are NAME.events, .commands, .replies and .shipping.replies, and its consumers
+    NAME.stock, .slow, .quotes, .shipping, .old and .replies.
+
+    The commands in ``for_admin`` get the admin's URLs, which default to the others; `demo`
     has topics of its own. ``migrated`` is called once the tables exist. Events are added through ``adding_database_url``.
     `doctor` must find no error but those of the rules ``accepted_risks``. ``broker_urls`` has commands with a user of
     their own. ``keep`` sets ``outbox_keep``.
@@ -127,6 +150,7 @@ def run_every_command(
             _mend_dead_letters(tour)
             _mend_keys(tour)
             _steer(tour)
+            _close_sagas(tour)
         _serve(tour)
         _clear_up(tour)
         _try_out(tour)
@@ -147,7 +171,7 @@ class _Tour:
         keep: bool,
     ) -> None:
         self.cli, self.name, self.keep, self.ran = cli, name, keep, set()
-        self.topics = [f"{name}.{topic}" for topic in ("commands", "events", "replies")]
+        self.topics = [f"{name}.{topic}" for topic in ("commands", "events", "replies", "shipping.replies")]
         self.topics += [f"{topic}.bothends-manifests" for topic in self.topics[:2] if keep]
         self._patch, self._urls, self._special, self._running = patch, urls, special, []
         (cli.folder / "toured.py").write_text(APP.replace("NAME", name).replace("KEEP", "timedelta(1)" if keep else "None"))
@@ -205,7 +229,7 @@ def _prepare(tour: _Tour) -> None:
 
 
 def _fill(tour: _Tour, url: str) -> None:
-    """Leaves one handled event, four dead letters, two keys that wait for a retry, and one that waits for a version."""
+    """Leaves one handled event, four dead letters, two keys that wait for a retry, one for a version, and two instances."""
     service, placed = tour.declared["service"], tour.declared["Placed"]
     events = [
         placed("good", "a"),
@@ -213,6 +237,7 @@ def _fill(tour: _Tour, url: str) -> None:
         placed("skip", "late"),
         placed("replace", "late"),
         tour.declared["Changed"]("gap", 2),
+        *map(tour.declared["Wanted"], ("due", "open")),
     ]
     sqlite = url.startswith("sqlite:///")
     with closing(sqlite3.connect(url.removeprefix("sqlite:///"), timeout=HANG_S) if sqlite else psycopg.connect(url)) as db:
@@ -314,6 +339,17 @@ def _steer(tour: _Tour) -> None:
     assert tour("scheduled cancel", "id-cancelled", "--yes")["outcome"] == "cancelled"
     assert tour("scheduled run", "id-hastened", "--yes")["outcome"] == "due_now"
     tour.handled("hastened")
+
+
+def _close_sagas(tour: _Tour) -> None:
+    """Nobody answers their steps, and the deadline of one fires."""
+    tour.until(lambda: {one["key"]: one["status"] for one in tour("sagas list")} == {"due": "aborted", "open": "running"})
+    assert "from 2 open instances" in tour.text("sagas check")
+    assert tour("sagas show", "shipping", "open")["waits_for"] == ["order.ship"]
+    assert [one["status"] for one in tour("sagas abort", "shipping", "open", "--yes")] == ["aborted"]
+    for key in ("due", "open"):
+        tour("sagas resolve", "shipping", key, "order.ship#1", "--not-done", "--yes")
+    assert tour("sagas list") == []
 
 
 def _serve(tour: _Tour) -> None:

@@ -22,7 +22,9 @@ def test_the_commands_need_only_the_documented_rights(
 ) -> None:
     monkeypatch.setattr("bothends.brokers.redis.client.ANSWER_S", HANG_S)
     manifests = [f"~shop.{topic}.bothends-manifests:*" for topic in ("events", "commands") if keep]
-    with documented_user(server, project, "~shop.commands:*", "~shop.replies:*", *manifests) as broker:
+    with documented_user(
+        server, project, "~shop.commands:*", "~shop.replies:*", "~shop.shipping.replies:*", *manifests
+    ) as broker:
         url = broker.url
     run_every_command(bothends, "sqlite:///shop.db", url, admin_broker_url=server.url + "/2", for_admin=("demo",), keep=keep)
     assert {entry["object"] for entry in server.client.acl_log()} <= {"config|get", "client|setinfo"}

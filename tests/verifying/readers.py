@@ -26,6 +26,8 @@ _READ_NO_RECORDS = (
     "demo",
     "plan",
     "contracts",
+    "sagas show",
+    "sagas check",
     "scheduled show",
     "schema sql",
     "topics resources",
@@ -53,7 +55,7 @@ def reading_commands(arguments):
         options = {option for one in command.params for option in one.opts}
         if {name, name.split()[0]}.isdisjoint(_READ_NO_RECORDS) and options.isdisjoint(_CHANGING):
             needs = any(one.param_type_name == "argument" and one.metavar != "APP" for one in command.params)
-            yield from ((name, more) for more in (arguments[name] if needs else [[]]))
+            yield from ((name, more) for more in (({"sagas list": [[]]} | arguments)[name] if needs else [[]]))
     yield from _OTHERS
 
 
