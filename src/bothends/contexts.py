@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
 
-__all__ = ["RUNNING", "AsyncBatchContext", "AsyncContext", "BatchContext", "Causes", "Context", "Scope"]
+__all__ = ["PURE_CALL", "RUNNING", "AsyncBatchContext", "AsyncContext", "BatchContext", "Causes", "Context", "Scope"]
 
 R = TypeVar("R")
 D = TypeVar("D", default=Any)
@@ -48,6 +48,8 @@ class _Run(Protocol):
     def has_recorded(self, consumer: str, source: str, id: str) -> bool: ...
 
 
+PURE_CALL: ContextVar[tuple[object, list[str]] | None] = ContextVar("bothends_pure_call", default=None)
+"""While a saga's handler is called, also without a run: its context, and the names of dropped coroutines that had it."""
 RUNNING: ContextVar[_Run | None] = ContextVar("bothends_running", default=None)
 """The run of a handler that this thread or task is in."""
 

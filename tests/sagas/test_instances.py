@@ -274,18 +274,21 @@ def test_a_coroutine_that_never_runs_fails_the_handler(world):
     assert ["abort_later" in one.error for one in world.h.dead] == [True]
 
 
-def test_a_stored_value_is_redacted_under_the_name_that_an_upcaster_gives_it(world):
+def test_a_stored_value_is_redacted_under_the_name_that_an_upcaster_gives_it(world, caplog, monkeypatch):
+    monkeypatch.setattr(caplog.handler, "filters", [MessageFields()])
+
     @event("contact")
     @dataclass
     class Old:
         contact: str = "secret mail"
+        email: str = "old address"
 
     @event("contact", version=2)
     @dataclass
     class New:
         email: str = ""
 
-    upcast(Old, New)(lambda old: New(old.contact))
+    upcast(Old, New)(lambda old: logging.getLogger("travel").warning("for %s", old.email) or New(old.contact))
 
     def fail(e, s):
         raise Permanent(f"cannot take {s.state}")
@@ -294,3 +297,4 @@ def test_a_stored_value_is_redacted_under_the_name_that_an_upcaster_gives_it(wor
     world.deploy(state=New, cancelled=fail).add(Cancelled("t"))
     [dead] = world.h.dead
     assert "New(email='[redacted]')" in dead.error
+    assert {one.getMessage() for one in caplog.records if one.name == "travel"} == {"for [redacted]"}

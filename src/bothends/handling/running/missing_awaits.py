@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager
 from functools import cache, lru_cache, wraps
 from typing import Any, TypeVar
 
-from bothends.contexts import RUNNING, AsyncBatchContext, AsyncContext, BatchContext, Context
+from bothends.contexts import PURE_CALL, RUNNING, AsyncBatchContext, AsyncContext, BatchContext, Context
 from bothends.errors import NotAwaited
 from bothends.stores.executors import like_aiosqlite
 
@@ -100,17 +100,15 @@ def _get_coroutine_state(made: Any) -> str:
 @cache
 def watch_dropped() -> None:
     """Fails a run in which a coroutine is dropped that has its context, session or connection and never began. Replaces the
-    function with which CPython warns of that, since a warning is filtered, and shown once per line.
-
-    A context that is also used without a run, as a saga's is, gets the name in its slot ``_bothends_dropped``."""
+    function with which CPython warns of that, since a warning is filtered, and shown once per line."""
     plain = getattr(warnings, "_warn_unawaited_coroutine", None)
 
     def dropped(coroutine: Any) -> None:
         run = RUNNING.get()
-        given = _list_given(coroutine)
-        if told := [one for one in given if "_bothends_dropped" in vars(type(one)) and not one._is_over]:
-            told[0]._bothends_dropped = coroutine.__qualname__
-        elif run is not None and not run.over and _has_object_of_run(run, given):
+        context, names = PURE_CALL.get() or (None, [])
+        if context is not None and any(one is context for one in _list_given(coroutine)):
+            names.append(coroutine.__qualname__)
+        elif run is not None and not run.over and _has_object_of_run(run, _list_given(coroutine)):
             run.expected.append((coroutine.__qualname__, _DROPPED))
         elif plain is not None and (coroutine.cr_origin is not None or plain.__module__ not in ("warnings", "_py_warnings")):
             plain(coroutine)

@@ -135,7 +135,7 @@ class Delivery(msgspec.Struct, eq=False):
     resent: Resent | None = None
     """Set if it may be an old copy."""
     _quotable: dict[str, str] | None = None
-    _other_bodies: tuple[bytes, ...] = ()
+    _other_bodies: Sequence[bytes] = ()
     name: tuple[str, str] = ("", "")
     """(source, id), by which the inbox recognises copies."""
     why: tuple[str, str, str] = ("", "", "")
@@ -205,10 +205,15 @@ class Delivery(msgspec.Struct, eq=False):
         return hide_all((self,), text)
 
     def may_quote(self, bodies: Iterable[bytes]) -> None:
-        """Notes what its handler gets besides the message, so that ``hide`` knows those values too."""
+        """Notes what its handler gets besides the message, so that ``hide`` knows those values too. Each body counts
+        at once, since an upcaster that makes the next may log."""
         if self.redactor:
-            self._other_bodies = tuple(bodies)
-            self._quotable = None
+            noted: list[bytes] = []
+            self._other_bodies = noted
+            for body in bodies:
+                noted.append(body)
+                if self._quotable is not None:
+                    self._quotable |= self.redactor.quotable(body, ())
 
     def read_quotable(self, message: Message) -> dict[str, str]:
         if self._quotable is None:

@@ -8,6 +8,7 @@ from typing import Any, Literal, NamedTuple
 
 from bothends.codecs.casts import DROPPED
 from bothends.codecs.requests import Failed
+from bothends.contexts import PURE_CALL
 from bothends.core.on_dead import DOUBTFUL_REASONS
 from bothends.core.sagas import Instance, Step
 from bothends.errors import ConfigError, NotAwaited, Permanent
@@ -176,12 +177,15 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
     before = change.instance.state
     unstored = UnstoredAttributes(before, saga.state)
     context = SagaContext(saga, change, unstored.state)
+    dropped: list[str] = []
+    token = PURE_CALL.set((context, dropped))
     try:
         result = handler(message, context)
     finally:
+        PURE_CALL.reset(token)
         context._is_over = True
-    if name := context._bothends_dropped:
-        raise NotAwaited(f"saga {saga.name}: the handler called {name}, which has not run; write it without async")
+    if dropped:
+        raise NotAwaited(f"saga {saga.name}: the handler called {dropped[0]}, which has not run; write it without async")
     if result is not None:
         if inspect.iscoroutine(result):
             result.close()

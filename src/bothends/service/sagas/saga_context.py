@@ -66,14 +66,12 @@ class SagaContext(Generic[S]):
 
     key: str
     state: S
-    __slots__ = ("_bothends_dropped", "_change", "_is_over", "_saga", "key", "state")
+    __slots__ = ("_change", "_is_over", "_saga", "key", "state")
 
     def __init__(self, saga: Definition, change: Change, state: S) -> None:
         self._saga = saga
         self._change = change
         self._is_over = False
-        self._bothends_dropped = ""
-        """The name of a coroutine that has got this context, and never ran."""
         self.key = change.key
         self.state = state
 

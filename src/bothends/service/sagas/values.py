@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -41,11 +42,11 @@ def unpack(packed: Packed, declared: EventType) -> Any:
     return event_of(_as_message(packed), declared)
 
 
-def list_readings(packed: Packed, declared: EventType | None) -> list[bytes]:
-    """Returns the stored body, and what its codec and upcasters make of it."""
-    if declared is None or (packed.version == declared.version and declared.codec is None):
-        return [packed.body]
-    return [packed.body, *(body for _, body in readings(_as_message(packed), declared))]
+def list_readings(packed: Packed, declared: EventType | None) -> Iterator[bytes]:
+    """Yields the stored body, and then what its codec and upcasters make of it."""
+    yield packed.body
+    if declared is not None and (packed.version != declared.version or declared.codec is not None):
+        yield from (body for _, body in readings(_as_message(packed), declared))
 
 
 def _as_message(packed: Packed) -> Message:
