@@ -28,7 +28,7 @@ from bothends.system import processes
 from bothends.system.processes import this_process
 from bothends.worker import long_calls
 from bothends.worker.long_calls import LongCalls
-from tests.waiting import HANG_S, until
+from tests.waiting import HANG_S, until, until_none_left
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import publish, time_out, working
 
@@ -70,6 +70,7 @@ class Gate:
 
     def __init__(self) -> None:
         self.opened, self.waiting = threading.Event(), list[str]()
+        self.opened_on_loop = asyncio.Event()
 
     def plain(self, event: Any, ctx: Any) -> None:
         if ctx.message.id.startswith("slow"):
@@ -84,8 +85,7 @@ class Gate:
     async def coroutine(self, event: Any, ctx: Any) -> None:
         if ctx.message.id.startswith("slow"):
             self.waiting.append(ctx.message.id)
-            while not self.opened.is_set():  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+            await self.opened_on_loop.wait()
 
 
 @contextmanager
@@ -98,10 +98,11 @@ def held(desk: Desk, broker: Broker, gate: Gate, count: int = 1, **options: Any)
     try:
         with working(desk, broker, loop=loop, **options) as worker:
             try:
-                until(lambda: len(gate.waiting) >= count)
+                until_none_left(lambda: max(0, count - len(gate.waiting)))
                 yield worker
             finally:
                 gate.opened.set()
+                loop.call_soon_threadsafe(gate.opened_on_loop.set)
             until(lambda: not seen(desk))
     finally:
         loop.call_soon_threadsafe(loop.stop)

@@ -248,6 +248,8 @@ class Lending(Generic[L]):
                 break
             self._lend(best[1], most, now_s)
         while self._idle and len(self) > most:
+            if len(self) <= self.budget.most and len(self.connections()) <= self.ceiling:
+                break  # those that are being opened may be refused too, and then none would be left
             self._close(self._idle[0])
 
     def _candidates(self, now_s: float) -> Iterator[tuple[float, Loan[L]]]:
