@@ -101,7 +101,7 @@ def proxy(near: MqttBroker) -> Iterator[Proxy]:
 @pytest.fixture
 def far(proxy: Proxy) -> Iterator[MqttBroker]:
     """The same broker, behind the proxy."""
-    with closing(MqttBroker(f"mqtt://127.0.0.1:{proxy.server_address[1]}?probe=0")) as far:
+    with closing(MqttBroker(f"mqtt://127.0.0.1:{proxy.server_address[1]}?probe=0", lease_s=3_600)) as far:
         yield far
 
 

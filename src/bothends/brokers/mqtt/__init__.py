@@ -13,7 +13,7 @@ from functools import cache, partial
 from typing import Any, cast
 from urllib.parse import parse_qsl, unquote
 
-from bothends.brokers.contract import DatabaseId, QueueState, Subscription
+from bothends.brokers.contract import DatabaseId, Subscription
 from bothends.brokers.log.memberships import Memberships
 from bothends.brokers.mqtt.connection import WINDOW, Address
 from bothends.brokers.mqtt.messages import encode
@@ -86,11 +86,6 @@ class _Sessions(ServerQueues):
         self._open_mqtt, self._lease_s = open_server, lease_s
         self._members = None if store is None else Memberships(store)
 
-    def state(self, group: str, topic: str) -> QueueState | None:
-        """The server has no leases, but a worker that hangs keeps its partitions for as long as its own."""
-        found = super().state(group, topic)
-        return None if found is None else found._replace(lease_s=self._lease_s)
-
     def create(self, group: str, topic: str) -> bool:
         """Also creates the session for ``queue:FILTER``, since other programs only publish."""
         with self.server() as server:
@@ -117,7 +112,7 @@ class MqttBroker(QueueBroker):
         self._grouped: dict[int, MqttBroker] = {}
 
     def open_server(self) -> MqttServer:
-        return MqttServer(self._address, self._probe)
+        return MqttServer(self._address, self._probe, self._lease_s)
 
     def open_sender(self) -> MqttSender:
         return MqttSender(self._address)

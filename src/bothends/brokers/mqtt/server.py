@@ -51,9 +51,11 @@ def _refuse(risk: Risk | None) -> None:
 class MqttServer:
     """Implements ``contract.Server``. ``probe`` is the number of messages that a session must be seen to keep."""
 
-    def __init__(self, address: Address, probe: int) -> None:
+    def __init__(self, address: Address, probe: int, lease_s: int) -> None:
         self._address, self._probe, self._probed = address, probe, False
         self._notes = Notes(address)
+        self._lease_s = lease_s
+        """MQTT has no leases, but a worker that hangs keeps its partitions for so long."""
 
     def identity(self) -> str:
         """Gives one only to a server without topics. On any other it has had one, which outboxes have recorded."""
@@ -127,7 +129,9 @@ class MqttServer:
             if note.partitions < self._needed(place.topic)
             else ""
         )
-        return QueueState(session_of(place, "*"), ordered=True, id=note.id, owner=note.owner, broken=broken)
+        return QueueState(
+            session_of(place, "*"), ordered=True, id=note.id, owner=note.owner, broken=broken, lease_s=self._lease_s
+        )
 
     def create(self, place: Place) -> bool:
         """Connects only to sessions that the note does not have yet, so no worker is thrown out."""
