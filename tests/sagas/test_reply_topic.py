@@ -5,22 +5,25 @@ from contextlib import closing
 import pytest
 
 from bothends import ConfigError
+from bothends.admin.consumers import detach
+from bothends.repairs.audit import Actor
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.worker.registration import register
 from tests.sagas.trips import Book, Booked, Wanted, declare
 
 
-def start_worker(world, replies):
+def start_worker(world, replies, prefix=""):
     """Registers one, and records what its first report would."""
     [consumer] = declare(replies=replies)[0].consumers.values()
     store = open_store(world.url)
     row = register(
-        consumer, store, world.h.broker.grouped(store), prefix="", adopt=False, services=None, go_on=lambda: True
+        consumer, store, world.h.broker.grouped(store), prefix=prefix, adopt=False, services=None, go_on=lambda: True
     ).row
     with closing(store.connect()) as connection:
         run(store.inbox.saw(row.id, "worker", ["other-host:1"]), connection)
         run(store.inbox.reads(row.id, "broker", dict.fromkeys(consumer.topics, "id")), connection)
+    return row
 
 
 def test_a_new_topic_is_refused_while_an_instance_is_open(world):
@@ -44,3 +47,13 @@ def test_going_back_to_a_former_topic_is_allowed_with_a_warning(world, caplog, m
     world.add(Wanted("t", "a"))
     start_worker(world, None)
     assert "saga_replies_left" in caplog.text
+
+
+def test_a_detached_copy_may_leave_the_topic_of_its_original(world):
+    original = start_worker(world.deploy(), None)
+    world.add(Wanted("t", "a"))
+    store = open_store(world.url)
+    with closing(store.connect()) as connection:
+        run(detach(store.admin, "travel", Actor("me")), connection)
+    copy = start_worker(world, "staging.replies", prefix="staging.")
+    assert (copy.id, copy.group) == (original.id, "staging.travel.trips")
