@@ -42,6 +42,8 @@ def check_trips(world):
         world.note(_story(trip, rows))
         if len(trip.ends) > 1 + trip.restores.count("stock") or not trip.outcomes.issuperset(trip.ends.values()):
             raise Fault("wrong_end", _story(trip, rows))
+        if len(set(trip.ends.values())) < len(trip.ends):
+            raise Fault("doubled", _story(trip, rows))
         if len(trip.ends) > 1:
             world.ledger.trips_excused_by.add(Excuse.DECIDED_ANEW)
     for trip in _uneven(world):

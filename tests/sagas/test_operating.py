@@ -88,6 +88,16 @@ def test_a_row_of_a_newer_format_is_left_alone_and_delays_no_other(world):
     assert (world.ended, ["newer release" in one.error for one in world.h.dead]) == (["TimedOut"], [True])
 
 
+def purge_years_later(world, bothends):
+    world.h.advance(24_000 * HOUR)
+    store = open_store(world.url)
+    with closing(store.connect()) as connection:
+        for age_s, source in [(8e7, "agency"), (1e6, "travel")]:
+            aging = "update {s}.inbox set changed_at = {ago:age_s} where source = :source"
+            connection.execute(store.admin.change(aging, age_s=age_s, source=source))
+    bothends("purge", "--yes")
+
+
 def test_only_closed_instances_are_erased_and_purged(world, bothends, monkeypatch):
     world.add(Wanted("t", "a"), Wanted("u", "b"), Wanted("v", "c"))
     world.answer(Book("b"), Booked())
@@ -96,14 +106,53 @@ def test_only_closed_instances_are_erased_and_purged(world, bothends, monkeypatc
     bothends("erase", "--key", "u", "--yes")
     bothends("purge", "--yes")
     assert [one["key"] for one in bothends.json("sagas", "list", "--all")] == ["t", "v"]
-    world.h.advance(24_000 * HOUR)
+    purge_years_later(world, bothends)
+    assert [one["key"] for one in bothends.json("sagas", "list", "--all")] == ["t"]
+
+
+def stored_keys(world):
     store = open_store(world.url)
     with closing(store.connect()) as connection:
-        for age_s, source in [(8e7, "agency"), (1e6, "travel")]:
-            aging = "update {s}.inbox set changed_at = {ago:age_s} where source = :source"
-            connection.execute(store.admin.change(aging, age_s=age_s, source=source))
+        return sorted(bytes(key).decode() for (key,) in connection.execute(store.admin.sql("select key from {s}.sagas")).rows)
+
+
+def test_an_instance_stays_while_a_dead_start_could_begin_it_again(world, bothends):
+    world.add(Wanted("earlier", "b"))
+    world.answer(Book("b"), Booked())
+    world.h.advance(HOUR)
+    world.deploy(start=lambda e, s: 1 / 0).add(Wanted("t", "a"))
+    assert len(world.h.advance(HOUR).settle().dead) == 1
+    world.deploy().h.advance(HOUR)
+    world.add(Wanted("t", "a"))
+    world.answer(Book("a"), Booked())
+    purge_years_later(world, bothends)
+    assert stored_keys(world) == ["t"]
+    bothends("dead", "redrive", "--consumer", "travel.trips", "--yes")
     bothends("purge", "--yes")
-    assert [one["key"] for one in bothends.json("sagas", "list", "--all")] == ["t"]
+    world.settle()
+    assert (world.h.dead, [step.status for step in world.steps()]) == ([], ["done"])
+
+
+def test_the_instances_of_a_former_saga_are_erased_and_purged(world, bothends):
+    world.add(Wanted("t", "a"), Wanted("u", "b"))
+    world.answer(Book("a"), Booked())
+    world.answer(Book("b"), Booked())
+    world.h.connection().execute(open_store(world.url).admin.write("""update {s}.consumers set topics = '["trips"]'"""))
+    bothends("erase", "--key", "t", "--yes")
+    after_erase = stored_keys(world)
+    purge_years_later(world, bothends)
+    assert (after_erase, stored_keys(world)) == (["u"], [])
+
+
+def test_a_damaged_row_is_named_and_delays_no_other(world, bothends):
+    world.add(Wanted("t", "a"))
+    world.h.connection().execute(open_store(world.url).admin.write("update {s}.sagas set record = key"))
+    world.add(Wanted("u", "b"))
+    world.h.advance(2 * HOUR).settle()
+    assert world.ended == ["TimedOut"]
+    assert 'sagas_overdue{consumer="travel.trips"} 1' in bothends("metrics")
+    bothends("sagas", "list", status=2)
+    assert "is damaged" in bothends.err
 
 
 def test_a_saga_that_has_left_the_code_is_not_forgotten_with_open_instances(world, bothends, monkeypatch):

@@ -18,7 +18,6 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 
 from bothends.brokers.contract import Broker
-from bothends.codecs.requests import is_reply_topic
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
 from bothends.repairs.retentions import Retention, record
@@ -29,7 +28,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.operations import purge_rows, scheduled_changes
+from bothends.stores.operations import purge_rows, saga_rows, scheduled_changes
 from bothends.stores.received_manifests import unsettled_s
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
@@ -121,6 +120,7 @@ def purge(
     known = run(recorded(admin.table), connection)
     _batches(connection, admin, "results of tasks", purged, keep_going, partial(purge_rows.delete_task_results, admin))
     _batches(connection, admin, "", Purged(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))  # before the inbox
+    sagas = run(saga_rows.find_consumers(admin), connection) if keeps else set()
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
             purge_inbox(
@@ -128,7 +128,7 @@ def purge(
             )
             dropped = partial(purge_rows.delete_dropped, admin, consumer=row.id)
             _batches(connection, admin, "dropped events", purged, keep_going, dropped)
-            if any(map(is_reply_topic, row.topics)):
+            if row.id in sagas:
                 closed = partial(purge_rows.delete_sagas, admin, consumer=row.id)
                 _batches(connection, admin, "sagas", purged, keep_going, closed)
     _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))

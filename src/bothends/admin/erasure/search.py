@@ -15,7 +15,7 @@ from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
 from bothends.codecs import erased, manifests
 from bothends.codecs.cloudevents import is_name
-from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE, is_reply_topic
+from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
 from bothends.core.display import shown
 from bothends.core.key_digests import key_digest
 from bothends.core.lanes import LANES, lane
@@ -321,7 +321,8 @@ class KeySearch:
         """An open instance needs its commands and their answers, whatever their key and topic."""
         key, topic = self.target
         admin = database.store.admin
-        sagas = {one.id: one for one in self.consumers[database].values() if any(map(is_reply_topic, one.topics))}
+        numbers = database.ask(saga_rows.find_consumers(admin))
+        sagas = {one.id: one for one in self.consumers[database].values() if one.id in numbers}
         ids = {instance_of(id) for _, id in self._requests} if sagas else set()
         refs: dict[str, Ref] = dict(self._find_saga_steps(database)) if sagas else {}
         for one in sagas.values():

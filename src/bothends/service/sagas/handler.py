@@ -17,6 +17,7 @@ from bothends.events import event
 from bothends.ids import derived_id
 from bothends.message import Message
 from bothends.service.sagas.definition import Definition
+from bothends.service.sagas.event_ids import EventIds
 from bothends.service.sagas.machine import Answer, Due, Event, Signal, advance
 from bothends.service.sagas.saga_context import Change, Outgoing
 from bothends.service.sagas.values import list_readings
@@ -143,11 +144,14 @@ def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: ob
 def record_change(saga: Definition, row: SagaRow, change: Change, cause: str, make_row: MakeRow) -> list[OutboxRow]:
     """Changes the row's record, which the caller must save. Returns the rows for the outbox. ``cause`` is the message's id."""
     record = row.record
-    made = [_make_outbox_row(saga, row, one, make_row) for one in change.outgoing]
+    ids = EventIds(row.id, record.timeline, is_cut=len(record.timeline) >= TIMELINE_MAX)
+    made = [_make_outbox_row(saga, row, one, ids, make_row) for one in change.outgoing]
     sent = tuple(one.message.type for one in change.outgoing if one.role != "emit")
     emitted = tuple(one.message.type for one in change.outgoing if one.role == "emit")
     record.instance = change.instance
-    record.timeline.append(Entry(change.now_s, change.what, cause, change.instance.phase, sent, emitted, change.note))
+    record.timeline.append(
+        Entry(change.now_s, change.what, cause, change.instance.phase, sent, emitted, change.note, tuple(ids.digests))
+    )
     del record.timeline[1 : -(TIMELINE_MAX - 1)]
     size = sagas.size_of(record)
     if size > RECORD_BYTES_MAX and change.instance.stage in ("unstarted", "running"):
@@ -155,11 +159,13 @@ def record_change(saga: Definition, row: SagaRow, change: Change, cause: str, ma
     return made
 
 
-def _make_outbox_row(saga: Definition, row: SagaRow, outgoing: Outgoing, make_row: MakeRow) -> OutboxRow:
+def _make_outbox_row(saga: Definition, row: SagaRow, outgoing: Outgoing, ids: EventIds, make_row: MakeRow) -> OutboxRow:
     packed = outgoing.message
     options = {name: getattr(packed, name) for name in ("type", "version", "topic", "key", "headers", "content_type")}
     options["correlation_id"] = row.record.correlation_id
     if outgoing.role == "emit":
+        if (id := ids.next_for(packed)) is not None:
+            options["derived_id"] = id
         return replace(make_row(packed.body, options), strict=packed.strict)
     made = make_row(packed.body, options | {"derived_id": message_id(row.id, outgoing.step, outgoing.role)})
     return replace(made, headers=[*made.headers, (REPLY_TO, saga.replies.encode())])

@@ -111,6 +111,8 @@ def _take_event(saga: Definition, change: Change, event: object) -> None:
 def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -> None:
     if step.status == "refused" and _is_carried_out(saga, step.command.type, answer):  # whoever said otherwise was wrong
         change.update_step(step, status="done", is_given_up=True)
+    if step.status in ("done", "undoing", "undone"):
+        _check_not_refused(saga, step.name, step.command.type, answer)
     if step.status not in ("open", "failed"):
         return
     if isinstance(answer, Failed) and answer.reason in _UNKNOWN:
@@ -128,6 +130,8 @@ def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -
 
 
 def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: object) -> None:
+    if step.status == "undone" and step.undo is not None:
+        _check_not_refused(saga, f"the undo of {step.name}", step.undo.type, answer)
     if step.status != "undoing":
         return
     assert step.undo is not None
@@ -135,6 +139,16 @@ def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: o
         change.update_step(step, status="undone", trouble=None)
     else:
         change.update_step(step, trouble="undo_failed")
+
+
+def _check_not_refused(saga: Definition, name: str, command: str, answer: object) -> None:
+    """Raises Permanent for the refusal of a command that counts as carried out. A ``Failed`` may be older than the success."""
+    if command in saga.steps and type(answer) in saga.steps[command].refused:
+        raise Permanent(
+            f"saga {saga.name}: {name} counts as carried out, and is refused now, as after a restore of its receiver; compare "
+            f"the instance with the receiver's data, put it right by hand, and discard this answer",
+            reason="contradicted",
+        )
 
 
 def _is_carried_out(saga: Definition, command: str, answer: object) -> bool:

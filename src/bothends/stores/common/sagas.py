@@ -32,7 +32,9 @@ __all__ = [
 COLUMNS = "consumer, key, id, record, format, started, {unix} - started"
 _FORMAT = 1
 _VALUES_MAX = 32
-_ROW = "consumer = :consumer and key = :key"
+_DAMAGED_S = 60.0
+"""Seconds after which a damaged row with a due deadline is read again."""
+_POSTPONE = "update {s}.sagas set fire_at = :at where consumer = :consumer and key = :key"
 
 
 class SagaRecord(msgspec.Struct, omit_defaults=True):
@@ -66,11 +68,17 @@ _NEW = msgspec.msgpack.encode(SagaRecord())
 
 
 def row_of(values: Sequence[Any]) -> SagaRow:
-    """Reads ``COLUMNS``. Raises ConfigError for a newer format."""
+    """Reads ``COLUMNS``. Raises ConfigError for a newer format, and for a damaged record."""
     consumer, key, id, record, format, started_s, age_s = values
     if format > _FORMAT:
         raise ConfigError(f"a newer release of bothends has stored the instance {id}; use that release")
-    return SagaRow(consumer, bytes(key).decode(), id, _decode(record), float(started_s), float(age_s))
+    try:
+        return SagaRow(consumer, bytes(key).decode(), id, _decode(record), float(started_s), float(age_s))
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise ConfigError(
+            f"the row with the id {id} in the table sagas is damaged; take it from a backup, or settle its steps by hand and "
+            f"delete it"
+        ) from error
 
 
 def lock_or_add(texts: SqlTexts, consumer: int, new_ids: Mapping[str, str]) -> Steps[list[SagaRow]]:
@@ -152,24 +160,26 @@ def find_due(texts: SqlTexts, consumers: Sequence[int]) -> Steps[dict[int, float
 
 
 def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps[list[SagaRow]]:
-    """Inside. Returns the first instances that were due at ``until_s``. Skips those that a transaction has locked."""
+    """Inside. Returns the first instances that were due at ``until_s``. Skips those that a transaction has locked,
+    and postpones damaged ones, which ``health`` then reports as overdue."""
     found = yield texts.sql(
         f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and fire_at <= :until_s and format <= {_FORMAT} "
         f"order by fire_at limit {most:d} {{skip}}",
         consumer=consumer,
         until_s=until_s,
     )
-    return [row_of(row) for row in found.rows]
+    rows = []
+    for values in found.rows:
+        try:
+            rows.append(row_of(values))
+        except ConfigError:
+            yield texts.change(_POSTPONE, consumer=consumer, key=values[1], at=until_s + _DAMAGED_S)
+    return rows
 
 
 def postpone(texts: SqlTexts, row: SagaRow, age_s: float) -> Steps[None]:
     """Inside, after ``lock_due``. Lets the instance be due again at this age."""
-    yield texts.change(
-        f"update {{s}}.sagas set fire_at = :at where {_ROW}",
-        consumer=row.consumer,
-        key=row.key.encode(),
-        at=row.started_s + age_s,
-    )
+    yield texts.change(_POSTPONE, consumer=row.consumer, key=row.key.encode(), at=row.started_s + age_s)
 
 
 def read_parked(texts: SqlTexts, consumer: int, after: StoredMessage | None, most: int) -> Steps[list[StoredMessage]]:

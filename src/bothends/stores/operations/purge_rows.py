@@ -123,10 +123,19 @@ _DROPPED = _limited(
     "consumer, id, source",
     "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer) order by at",
 )
+# A dead or parked message may be a start, which would begin a purged instance again. Only the saga's code knows its key.
 _SAGAS = _limited(
     "sagas",
     "consumer, key",
-    "consumer = :consumer and closed < (select purged_until from {s}.consumers where id = :consumer) order by closed",
+    """
+    consumer = :consumer and closed < (select min(until) from (
+        select coalesce(purged_until, 0) as until from {s}.consumers where id = :consumer
+        union all
+        select (select {unixof:d.at} from {s}.dead_letters d where d.consumer = :consumer and d.fingerprint = n.fingerprint
+                and d.state = 'open' order by d.at limit 1) from {s}.dead_counts n where n.hour = 0 and n.consumer = :consumer
+        union all
+        select (select 0 from {s}.parked p where p.consumer = :consumer order by p.id limit 1)) bounds)
+    order by closed""",
 )
 _PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < {unix} - :keep_s")
 # Ids grow with time, so it is enough to look at the lowest ones, and no index on the time is needed.
@@ -208,7 +217,8 @@ def delete_dropped(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int
 
 
 def delete_sagas(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int]:
-    """Deletes the instances that were closed before the time up to which the inbox is purged."""
+    """Deletes the instances that were closed before the time up to which the inbox is purged, and before the
+    oldest open dead letter. Deletes none while a message is parked, as a redriven one is."""
     return _delete(admin, _SAGAS, limit, consumer=consumer)
 
 

@@ -16,7 +16,18 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, counted
 from bothends.stores.steps import Steps
 
-__all__ = ["Selection", "count_due", "count_open", "count_troubles", "delete", "delete_steps", "find", "find_open", "page"]
+__all__ = [
+    "Selection",
+    "count_due",
+    "count_open",
+    "count_troubles",
+    "delete",
+    "delete_steps",
+    "find",
+    "find_consumers",
+    "find_open",
+    "page",
+]
 
 Selection = Literal["open", "stuck", "all"]
 _CONDITIONS = {"open": "closed is null", "stuck": "closed is null and alarm_at <= {unix}", "all": "true"}
@@ -29,6 +40,15 @@ def find(admin: AdminSteps, consumer: int, key: bytes, *, lock: bool = False) ->
         key=key,
     )
     return row_of(found.rows[0]) if found.rows else None
+
+
+def find_consumers(admin: AdminSteps) -> Steps[set[int]]:
+    """Returns the consumers that have instances, also those that are no sagas any more."""
+    found = yield admin.sql(
+        "select id from {s}.consumers c where (select key from {s}.sagas g where g.consumer = c.id order by key limit 1) "
+        "is not null"
+    )
+    return {consumer for (consumer,) in found.rows}
 
 
 def find_open(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[int, str]]]:

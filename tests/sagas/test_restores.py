@@ -1,0 +1,91 @@
+"""A database goes back to an earlier state: the saga's own, or that of a receiver."""
+
+import json
+
+import msgspec
+import pytest
+
+from bothends.codecs.cloudevents import from_record
+from bothends.stores import open_store
+from bothends.stores.common import sagas
+from bothends.stores.operations.saga_rows import page
+from bothends.stores.steps import run
+from bothends.testing.relay_driver import records_of
+from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted
+
+
+@pytest.fixture
+def table(world):
+    """Runs steps on the table of the instances."""
+    store = open_store(world.url)
+    connection = store.connect()
+    yield lambda steps, *arguments: run(steps(store.admin, *arguments), connection)
+    connection.close()
+
+
+def back_up(table):
+    [row] = table(page, 1, "all", "", 10)
+    return row
+
+
+def effects(world):
+    """Returns the ends that an inbox would let through."""
+    records = [one for one in records_of(world.h.broker, "trips") if from_record(one).type == "trip.ended"]
+    return list({from_record(one).id: json.loads(one.value)["why"] for one in records}.values())
+
+
+def test_events_keep_their_ids_if_their_causes_come_in_another_order(world, table):
+    def tell(e, s):
+        s.emit(Ended(s.key, type(e).__name__))
+        if not s.pending:
+            s.emit(Ended(s.key, "joined"))
+
+    world.deploy(booked=tell, failed=tell).add(Wanted("t"))
+    backup = back_up(table)
+    world.answer(Book("a"), Booked())
+    world.answer(Book("b"), Full())
+    table(sagas.save, [backup])
+    world.answer(Book("b"), Full())
+    world.answer(Book("a"), Booked())
+    assert [step.status for step in world.steps()] == ["done", "refused"]
+    assert effects(world) == ["Booked", "Full", "joined"]
+
+
+def test_the_same_end_is_a_copy_and_another_end_is_not(world, table):
+    world.deploy().add(Wanted("t", "a"))
+    backup = back_up(table)
+    for _ in range(2):
+        world.h.advance(HOUR).settle()
+        assert back_up(table).record.instance.stage == "aborted"
+        table(sagas.save, [backup])
+    world.answer(Book("a"), Booked())
+    assert effects(world) == ["TimedOut", "booked"]
+
+
+@pytest.mark.parametrize("past", ["whole", "cut", "stored by an earlier release"])
+def test_equal_events_of_one_instance_are_no_copies(world, table, monkeypatch, past):
+    if past == "cut":
+        monkeypatch.setattr("bothends.service.sagas.handler.TIMELINE_MAX", 3)
+    world.deploy(cancelled=lambda e, s: s.emit(Ended(s.key, "again"), Ended(s.key, "again"))).add(Wanted("t"))
+    for _ in range(5):
+        world.add(Cancelled("t"))
+        if past == "stored by an earlier release":
+            row = back_up(table)
+            row.record.timeline = [msgspec.structs.replace(entry, digests=()) for entry in row.record.timeline]
+            table(sagas.save, [row])
+    assert effects(world) == ["again"] * 10
+
+
+@pytest.mark.parametrize("command", [Book("a"), Free("a")], ids=["step", "undo"])
+def test_a_refusal_of_what_was_carried_out_is_a_dead_letter(world, command):
+    world.deploy().saga.step(Free, done=Booked, refused=Full)
+    world.add(Wanted("t"))
+    world.answer(Book("a"), Booked())
+    if isinstance(command, Free):
+        world.add(Cancelled("t"))
+        world.answer(command, Booked())
+    world.answer(command, Booked())
+    assert not world.h.dead
+    before = world.steps()
+    world.answer(command, Full())
+    assert ([one.reason for one in world.h.dead], world.steps()) == (["contradicted"], before)
