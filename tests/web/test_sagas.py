@@ -16,7 +16,6 @@ from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Full, Wanted, decla
 from tests.waiting import HANG_S
 from tests.web.shop import OPERATOR
 from tests.web.test_api import as_documented
-from tests.web.test_browser import browsing, look, press
 
 MARKUP = "<img src=x>&#"
 
@@ -81,6 +80,8 @@ def test_each_listed_instance_has_a_redacted_page(travel):
 @pytest.mark.needs("chromium")
 @pytest.mark.parametrize("world", ["sqlite"], indirect=True)
 def test_both_pages_are_readable(travel):
+    from tests.web.test_browser import browsing, look, press  # the leg `lowest` has no Playwright
+
     with browsing(travel) as page:
         for link in ("Sagas", MARKUP):
             press(page, link)
