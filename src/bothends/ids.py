@@ -10,7 +10,7 @@ import uuid
 
 import msgspec
 
-__all__ = ["derived_id", "uuid7"]
+__all__ = ["derived_id", "saga_event_id", "instance_id", "uuid7"]
 
 _DERIVED = uuid.UUID("6f2d35bb-5a0f-5f0b-9d5c-0d5a0c2f7e11")
 _COUNTER_BITS = 74  # rand_a and rand_b of RFC 9562, used as one counter
@@ -72,3 +72,14 @@ def derived_id(source: str, id: str, consumer: str, ordinal: int) -> str:
     same text.
     """
     return str(uuid.uuid5(_DERIVED, msgspec.json.encode([source, id, consumer, ordinal]).decode()))
+
+
+def instance_id(source: str, id: str, consumer: str) -> str:
+    """Derives the id of the saga's instance that the event (``source``, ``id``) starts."""
+    return derived_id(source, id, consumer, -1)
+
+
+def saga_event_id(instance: str, cause: str, type: str, ordinal: int) -> str:
+    """Derives the id of the ``ordinal``-th event of this type that an instance emits for ``cause``: a step's name, ``finished``
+    or ``aborted``. An inbox compares no types, so another outcome with an equal body needs another id."""
+    return derived_id(instance, cause, type, ordinal)

@@ -117,14 +117,12 @@ def stored_keys(world):
 
 
 def test_an_instance_stays_while_a_dead_start_could_begin_it_again(world, bothends):
-    world.add(Wanted("earlier", "b"))
-    world.answer(Book("b"), Booked())
-    world.h.advance(HOUR)
     world.deploy(start=lambda e, s: 1 / 0).add(Wanted("t", "a"))
     assert len(world.h.advance(HOUR).settle().dead) == 1
     world.deploy().h.advance(HOUR)
-    world.add(Wanted("t", "a"))
+    world.add(Wanted("t", "a"), Wanted("other", "b"))
     world.answer(Book("a"), Booked())
+    world.answer(Book("b"), Booked())
     purge_years_later(world, bothends)
     assert stored_keys(world) == ["t"]
     bothends("dead", "redrive", "--consumer", "travel.trips", "--yes")
@@ -199,3 +197,10 @@ def test_a_stored_command_without_a_key_is_erased_under_its_id(world, bothends):
     world.answer(Book("b"), Booked())
     bothends("erase", "--key", bothends.json("sagas", "show", "trips", "t")["steps"][0]["message_id"], "--yes")
     assert [one.name for one in world.steps()] == ["part.book#2"]
+
+
+def test_the_trace_of_a_start_shows_the_end(world, bothends):
+    world.add(Wanted("t", "a"))
+    bothends("sagas", "abort", "trips", "t", "--yes")
+    start = bothends.json("sagas", "show", "trips", "t")["timeline"][0]["message_id"]
+    assert "trip.ended" in bothends("trace", start)

@@ -1,17 +1,18 @@
 """A database goes back to an earlier state: the saga's own, or that of a receiver."""
 
 import json
+from dataclasses import make_dataclass
 
-import msgspec
 import pytest
 
+from bothends import event
 from bothends.codecs.cloudevents import from_record
 from bothends.stores import open_store
 from bothends.stores.common import sagas
 from bothends.stores.operations.saga_rows import page
 from bothends.stores.steps import run
 from bothends.testing.relay_driver import records_of
-from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted
+from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort
 
 
 @pytest.fixture
@@ -30,7 +31,7 @@ def back_up(table):
 
 def effects(world):
     """Returns the ends that an inbox would let through."""
-    records = [one for one in records_of(world.h.broker, "trips") if from_record(one).type == "trip.ended"]
+    records = [one for one in records_of(world.h.broker, "trips") if from_record(one).type != "trip.wanted"]
     return list({from_record(one).id: json.loads(one.value)["why"] for one in records}.values())
 
 
@@ -38,7 +39,7 @@ def test_events_keep_their_ids_if_their_causes_come_in_another_order(world, tabl
     def tell(e, s):
         s.emit(Ended(s.key, type(e).__name__))
         if not s.pending:
-            s.emit(Ended(s.key, "joined"))
+            s.finish(Ended(s.key, "joined"))
 
     world.deploy(booked=tell, failed=tell).add(Wanted("t"))
     backup = back_up(table)
@@ -52,28 +53,42 @@ def test_events_keep_their_ids_if_their_causes_come_in_another_order(world, tabl
 
 
 def test_the_same_end_is_a_copy_and_another_end_is_not(world, table):
-    world.deploy().add(Wanted("t", "a"))
+    def give_up(e, s):
+        s.emit(Ended(s.key, "late"))
+        abort(e, s)
+
+    world.deploy(failed=give_up).add(Wanted("t", "a"))
     backup = back_up(table)
     for _ in range(2):
         world.h.advance(HOUR).settle()
         assert back_up(table).record.instance.stage == "aborted"
         table(sagas.save, [backup])
     world.answer(Book("a"), Booked())
-    assert effects(world) == ["TimedOut", "booked"]
+    assert effects(world) == ["late", "TimedOut", "booked"]
 
 
-@pytest.mark.parametrize("past", ["whole", "cut", "stored by an earlier release"])
-def test_equal_events_of_one_instance_are_no_copies(world, table, monkeypatch, past):
-    if past == "cut":
-        monkeypatch.setattr("bothends.service.sagas.handler.TIMELINE_MAX", 3)
-    world.deploy(cancelled=lambda e, s: s.emit(Ended(s.key, "again"), Ended(s.key, "again"))).add(Wanted("t"))
-    for _ in range(5):
-        world.add(Cancelled("t"))
-        if past == "stored by an earlier release":
-            row = back_up(table)
-            row.record.timeline = [msgspec.structs.replace(entry, digests=()) for entry in row.record.timeline]
-            table(sagas.save, [row])
-    assert effects(world) == ["again"] * 10
+def test_equal_events_and_an_end_of_another_type_are_no_copies(world, table):
+    expired = event("trip.expired", key="trip", topic="trips")(make_dataclass("Expired", [("trip", str), ("why", str)]))
+    world.deploy(booked=lambda e, s: s.finish(*[Ended("t", "x")] * 2), failed=lambda e, s: s.finish(expired("t", "x")))
+    world.add(Wanted("t", "a"))
+    backup = back_up(table)
+    world.h.advance(HOUR).settle()
+    table(sagas.save, [backup])
+    world.answer(Book("a"), Booked())
+    assert effects(world) == ["x"] * 3
+
+
+def test_a_later_equal_event_is_no_copy_of_one_that_the_restore_has_left_out(world, table):
+    def wait(e, s):
+        s.expect(Cancelled, within=HOUR)
+
+    world.deploy(start=wait, cancelled=wait, failed=lambda e, s: s.emit(Ended(s.key, "late"))).add(Wanted("t"))
+    backup = back_up(table)
+    world.h.advance(HOUR).settle()
+    table(sagas.save, [backup])
+    world.add(Cancelled("t"))
+    world.h.advance(HOUR).settle()
+    assert effects(world) == ["late", "late"]
 
 
 @pytest.mark.parametrize("command", [Book("a"), Free("a")], ids=["step", "undo"])

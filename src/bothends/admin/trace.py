@@ -17,9 +17,10 @@ from bothends.admin.running import traced
 from bothends.admin.steering import fate
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
+from bothends.codecs.requests import is_reply_topic
 from bothends.core.display import shown
 from bothends.errors import ConfigError, PublishError, Undecodable
-from bothends.ids import derived_id
+from bothends.ids import derived_id, instance_id, saga_event_id
 from bothends.legacy.formats import as_carried
 from bothends.message import Message, Record
 from bothends.repairs.audit import consumer_row
@@ -28,6 +29,7 @@ from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
 from bothends.stores.consumers import Recorded, recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import saga_rows
 from bothends.stores.operations import trace as traces
 from bothends.stores.operations.trace import ContentTable, KeyEvent, OutboxTable
 from bothends.stores.rows import unpack_headers
@@ -82,9 +84,15 @@ def _to_entry(row: NamedTuple) -> dict[str, Any]:
 
 
 def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -> Steps[list[str]]:
-    """Returns the ids of the first events that the consumer emits for this one, if it emits any."""
+    """Returns the ids of the first events that the consumer emits for this one, if it emits any. Those that end a saga's
+    instance count as caused by its start."""
     name = id_name((yield from carried(admin, consumer, to_show=True)), consumer.group)
-    return [derived_id(source, event_id, name, n) for n in range(CAUSED_MAX)]
+    ids = [derived_id(source, event_id, name, n) for n in range(CAUSED_MAX)]
+    if any(map(is_reply_topic, consumer.topics)):
+        for row in (yield from saga_rows.find_by_id(admin, instance_id(source, event_id, name))):
+            last = next((entry.emitted for entry in reversed(row.record.timeline) if entry.emitted), ())[-CAUSED_MAX:]
+            ids += [saga_event_id(row.id, row.record.instance.stage, type, last[:n].count(type)) for n, type in enumerate(last)]
+    return ids
 
 
 def _find_added(admin: AdminSteps, table: OutboxTable, ids: list[str], about: dict[str, Any]) -> Steps[list[dict[str, Any]]]:

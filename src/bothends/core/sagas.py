@@ -6,7 +6,7 @@
   refused ◀─ failed
 
 These forms are stored as MessagePack. A row that has a new field or value needs a higher ``format``, so that workers of earlier
-releases leave it alone, unless they can drop that without harm. Times are seconds since the instance's first message.
+releases leave it alone. Times are seconds since the instance's first message.
 """
 
 from __future__ import annotations
@@ -146,8 +146,6 @@ class Entry(Struct, frozen=True, omit_defaults=True):
     sent: tuple[str, ...] = ()
     emitted: tuple[str, ...] = ()
     note: str = ""
-    digests: tuple[str, ...] = ()
-    """One for each of ``emitted``. There are none once a release without this field has saved the row."""
 
 
 def message_id(instance: str, name: str, role: Literal["do", "undo", "due"]) -> str:

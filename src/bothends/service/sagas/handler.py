@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
@@ -14,10 +15,9 @@ from bothends.codecs.requests import REPLY_TO
 from bothends.core.sagas import Entry, Instance, instance_of, message_id
 from bothends.errors import InvalidEvent, Transient
 from bothends.events import event
-from bothends.ids import derived_id
+from bothends.ids import instance_id, saga_event_id
 from bothends.message import Message
 from bothends.service.sagas.definition import Definition
-from bothends.service.sagas.event_ids import EventIds
 from bothends.service.sagas.machine import Answer, Due, Event, Signal, advance
 from bothends.service.sagas.saga_context import Change, Outgoing
 from bothends.service.sagas.values import list_readings
@@ -98,7 +98,7 @@ def _address(saga: Definition, values: Sequence[object], messages: Sequence[Mess
         if message.topic == saga.replies:
             yield _Arrival(value, message, None, instance_of(request_of(message)))
         elif value is not None and not saga.is_answer(type(value)):
-            yield _Arrival(value, message, saga.key_of(value), derived_id(message.source, message.id, consumer, -1))
+            yield _Arrival(value, message, saga.key_of(value), instance_id(message.source, message.id, consumer))
 
 
 def _list_stored(saga: Definition, instance: Instance) -> Iterator[bytes]:
@@ -144,14 +144,11 @@ def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: ob
 def record_change(saga: Definition, row: SagaRow, change: Change, cause: str, make_row: MakeRow) -> list[OutboxRow]:
     """Changes the row's record, which the caller must save. Returns the rows for the outbox. ``cause`` is the message's id."""
     record = row.record
-    ids = EventIds(row.id, record.timeline, is_cut=len(record.timeline) >= TIMELINE_MAX)
-    made = [_make_outbox_row(saga, row, one, ids, make_row) for one in change.outgoing]
+    made = [_make_outbox_row(saga, row, one, id, make_row) for one, id in _with_ids(row.id, change.outgoing)]
     sent = tuple(one.message.type for one in change.outgoing if one.role != "emit")
     emitted = tuple(one.message.type for one in change.outgoing if one.role == "emit")
     record.instance = change.instance
-    record.timeline.append(
-        Entry(change.now_s, change.what, cause, change.instance.phase, sent, emitted, change.note, tuple(ids.digests))
-    )
+    record.timeline.append(Entry(change.now_s, change.what, cause, change.instance.phase, sent, emitted, change.note))
     del record.timeline[1 : -(TIMELINE_MAX - 1)]
     size = sagas.size_of(record)
     if size > RECORD_BYTES_MAX and change.instance.stage in ("unstarted", "running"):
@@ -159,13 +156,23 @@ def record_change(saga: Definition, row: SagaRow, change: Change, cause: str, ma
     return made
 
 
-def _make_outbox_row(saga: Definition, row: SagaRow, outgoing: Outgoing, ids: EventIds, make_row: MakeRow) -> OutboxRow:
+def _with_ids(instance: str, outgoing: Sequence[Outgoing]) -> Iterator[tuple[Outgoing, str | None]]:
+    """Adds the ids that must not follow from the incoming message, which has a new one after a restore."""
+    counts = Counter[tuple[str, str]]()
+    for one in outgoing:
+        if one.role == "emit":
+            kind = one.cause, one.message.type
+            yield one, saga_event_id(instance, *kind, counts[kind]) if one.cause else None
+            counts[kind] += 1
+        else:
+            yield one, message_id(instance, one.step, one.role)
+
+
+def _make_outbox_row(saga: Definition, row: SagaRow, outgoing: Outgoing, id: str | None, make_row: MakeRow) -> OutboxRow:
     packed = outgoing.message
     options = {name: getattr(packed, name) for name in ("type", "version", "topic", "key", "headers", "content_type")}
     options["correlation_id"] = row.record.correlation_id
+    made = make_row(packed.body, options if id is None else options | {"derived_id": id})
     if outgoing.role == "emit":
-        if (id := ids.next_for(packed)) is not None:
-            options["derived_id"] = id
-        return replace(make_row(packed.body, options), strict=packed.strict)
-    made = make_row(packed.body, options | {"derived_id": message_id(row.id, outgoing.step, outgoing.role)})
+        return replace(made, strict=packed.strict)
     return replace(made, headers=[*made.headers, (REPLY_TO, saga.replies.encode())])

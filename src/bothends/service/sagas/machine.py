@@ -55,6 +55,7 @@ def advance(saga: Definition, key: str, instance: Instance, signal: Signal, now_
             _take_event(saga, change, value)
             change.what = describe(type(value)).type
         case Answer(step, value, is_of_undo):
+            change.step = step.name
             change.what = f"{'undo of ' * is_of_undo}{step.name}: {_describe_answer(value)}"
             (_take_answer_to_undo if is_of_undo else _take_answer)(saga, change, step, value)
         case Due(name):
@@ -145,8 +146,8 @@ def _check_not_refused(saga: Definition, name: str, command: str, answer: object
     """Raises Permanent for the refusal of a command that counts as carried out. A ``Failed`` may be older than the success."""
     if command in saga.steps and type(answer) in saga.steps[command].refused:
         raise Permanent(
-            f"saga {saga.name}: {name} counts as carried out, and is refused now, as after a restore of its receiver; compare "
-            f"the instance with the receiver's data, put it right by hand, and discard this answer",
+            f"saga {saga.name}: {name} counts as carried out, and is refused now, as after a restore of its receiver or "
+            f"`sagas resolve --done`; compare the instance with the receiver's data, put right what differs, and discard this",
             reason="contradicted",
         )
 
@@ -167,6 +168,7 @@ def _time_out(saga: Definition, change: Change, name: str) -> None:
     instance = change.instance
     for step in instance.steps:
         if step.name == name and step.is_awaited:
+            change.step = name
             change.what = f"{name}: timed out"
             change.update_step(step, is_given_up=True, since_s=change.now_s)
             _tell(saga, change, TimedOut(*_read_command(saga, step)))

@@ -26,6 +26,8 @@ class Outgoing(NamedTuple):
     role: Literal["do", "undo", "emit"]
     message: Packed
     step: str = ""
+    cause: str = ""
+    """What an event's id follows from (ADR 79). Without one, it follows from the incoming message."""
 
 
 @dataclass(slots=True)
@@ -36,6 +38,8 @@ class Change:
     now_s: float
     instance: Instance
     what: str = ""
+    step: str = ""
+    """The name of the step whose result the message is."""
     outgoing: list[Outgoing] = field(default_factory=list)
     note: str = ""
     handled: list[type[Any]] = field(default_factory=list)
@@ -137,25 +141,29 @@ class SagaContext(Generic[S]):
     def emit(self, *events: object) -> None:
         """Publishes ``events``. Nothing awaits or undoes them. Raises ConfigError for a step's command."""
         self._require_handler("emit")
-        for event in events:
-            packed = pack_outgoing(event, self._saga.service)
+        self._emit(events, self._change.step)
+
+    def _emit(self, events: tuple[object, ...], cause: str) -> None:
+        """Adds all or none, so that an end that has raised uses up no id."""
+        messages = [pack_outgoing(event, self._saga.service) for event in events]
+        for packed in messages:
             if packed.type in self._saga.steps:
                 raise ConfigError(f"{packed.type} is a step, and would be neither answered nor undone; give it to s.send")
-            self._change.outgoing.append(Outgoing("emit", packed))
+        self._change.outgoing += [Outgoing("emit", packed, cause=cause) for packed in messages]
 
     def finish(self, *events: object) -> None:
         """Ends the instance, whose steps stay done, and publishes ``events``. Raises ConfigError if a command is pending."""
         change = self._require_running("finish")
         if names := [step.name for step in change.instance.steps if step.is_awaited]:
             raise ConfigError(f"finish() while {names[0]} has no result; finish only if nothing is left in s.pending")
-        self.emit(*events)
+        self._emit(events, "finished")
         change.update(stage="finished", waits=())
 
     def abort(self, *events: object) -> None:
         """Ends the instance, and publishes ``events`` at once. Then its steps that are done are undone one at a time, the
         newest first, and so is each one that succeeds later."""
         change = self._require_running("abort")
-        self.emit(*events)
+        self._emit(events, "aborted")
         change.abort()
 
     def _require_handler(self, call: str) -> None:

@@ -13,6 +13,7 @@ from bothends.stores.common.parked_messages import MESSAGE
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.rows import OrderingKey, StoredMessage
 from bothends.stores.steps import Steps
+from bothends.telemetry import logs
 
 __all__ = [
     "COLUMNS",
@@ -30,6 +31,7 @@ __all__ = [
 ]
 
 COLUMNS = "consumer, key, id, record, format, started, {unix} - started"
+_log = logs.get("worker")
 _FORMAT = 1
 _VALUES_MAX = 32
 _DAMAGED_S = 60.0
@@ -172,7 +174,8 @@ def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps
     for values in found.rows:
         try:
             rows.append(row_of(values))
-        except ConfigError:
+        except ConfigError as error:
+            _log.warning("saga_deadlines_wait", error=str(error), effect="those of other instances fire")
             yield texts.change(_POSTPONE, consumer=consumer, key=values[1], at=until_s + _DAMAGED_S)
     return rows
 

@@ -123,18 +123,16 @@ _DROPPED = _limited(
     "consumer, id, source",
     "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer) order by at",
 )
-# A dead or parked message may be a start, which would begin a purged instance again. Only the saga's code knows its key.
+# A dead or parked message may be a start, which would begin a purged instance again.
 _SAGAS = _limited(
     "sagas",
     "consumer, key",
     """
-    consumer = :consumer and closed < (select min(until) from (
-        select coalesce(purged_until, 0) as until from {s}.consumers where id = :consumer
-        union all
-        select (select {unixof:d.at} from {s}.dead_letters d where d.consumer = :consumer and d.fingerprint = n.fingerprint
-                and d.state = 'open' order by d.at limit 1) from {s}.dead_counts n where n.hour = 0 and n.consumer = :consumer
-        union all
-        select (select 0 from {s}.parked p where p.consumer = :consumer order by p.id limit 1)) bounds)
+    consumer = :consumer and closed < (select purged_until from {s}.consumers where id = :consumer) and coalesce(
+        (select false from {s}.dead_letters d
+         where d.consumer = e.consumer and d.topic {text:topics} and d.key = e.key and d.state = 'open' limit 1),
+        (select false from {s}.parked p where p.consumer = e.consumer and p.topic {text:topics} and p.key = e.key limit 1),
+        true)
     order by closed""",
 )
 _PROBES = _limited("resent_keys", "consumer, resend, topic, key", _OF_SERVICE + " and at < {unix} - :keep_s")
@@ -216,10 +214,10 @@ def delete_dropped(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int
     return _delete(admin, _DROPPED, limit, consumer=consumer)
 
 
-def delete_sagas(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int]:
-    """Deletes the instances that were closed before the time up to which the inbox is purged, and before the
-    oldest open dead letter. Deletes none while a message is parked, as a redriven one is."""
-    return _delete(admin, _SAGAS, limit, consumer=consumer)
+def delete_sagas(admin: AdminSteps, limit: int, *, consumer: int, topics: Iterable[str]) -> Steps[int]:
+    """Deletes the instances that were closed before the time up to which the inbox is purged, unless a message of
+    their key is dead or parked in one of the ``topics``."""
+    return _delete(admin, _SAGAS, limit, consumer=consumer, topics=admin.values(topics))
 
 
 def delete_task_results(admin: AdminSteps, limit: int) -> Steps[int]:

@@ -24,6 +24,7 @@ __all__ = [
     "delete",
     "delete_steps",
     "find",
+    "find_by_id",
     "find_consumers",
     "find_open",
     "page",
@@ -40,6 +41,11 @@ def find(admin: AdminSteps, consumer: int, key: bytes, *, lock: bool = False) ->
         key=key,
     )
     return row_of(found.rows[0]) if found.rows else None
+
+
+def find_by_id(admin: AdminSteps, id: str) -> Steps[list[SagaRow]]:
+    found = yield admin.sql(f"select {COLUMNS} from {{s}}.sagas where id = :id", id=id)
+    return [row_of(row) for row in found.rows]
 
 
 def find_consumers(admin: AdminSteps) -> Steps[set[int]]:

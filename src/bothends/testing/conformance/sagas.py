@@ -99,7 +99,7 @@ class SagaConformance(Bench):
             for key in (b"erased", b"running"):
                 work.do(saga_rows.delete(admin, consumer, key))
             work.connection.execute(admin.change("update {s}.consumers set purged_until = {unix} - :by", by=_HOUR_S))
-            assert work.do(purge_rows.delete_sagas(admin, 10, consumer=consumer)) == 1
+            assert work.do(purge_rows.delete_sagas(admin, 10, consumer=consumer, topics=())) == 1
         assert _keys(work, consumer, "all") == ["new", "running"]
 
     @concerns(many_writers=True)
