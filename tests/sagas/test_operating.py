@@ -123,6 +123,8 @@ def test_an_instance_stays_while_a_dead_start_could_begin_it_again(world, bothen
     world.add(Wanted("t", "a"), Wanted("other", "b"))
     world.answer(Book("a"), Booked())
     world.answer(Book("b"), Booked())
+    leaving_its_topic = """update {s}.consumers set topics = '["travel.trips.replies"]'"""
+    world.h.connection().execute(open_store(world.url).admin.write(leaving_its_topic))
     purge_years_later(world, bothends)
     assert stored_keys(world) == ["t"]
     bothends("dead", "redrive", "--consumer", "travel.trips", "--yes")
@@ -204,3 +206,5 @@ def test_the_trace_of_a_start_shows_the_end(world, bothends):
     bothends("sagas", "abort", "trips", "t", "--yes")
     start = bothends.json("sagas", "show", "trips", "t")["timeline"][0]["message_id"]
     assert "trip.ended" in bothends("trace", start)
+    world.h.connection().execute(open_store(world.url).admin.write("update {s}.sagas set format = 2"))
+    assert "processed" in bothends("trace", start)

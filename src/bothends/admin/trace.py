@@ -89,9 +89,20 @@ def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -
     name = id_name((yield from carried(admin, consumer, to_show=True)), consumer.group)
     ids = [derived_id(source, event_id, name, n) for n in range(CAUSED_MAX)]
     if any(map(is_reply_topic, consumer.topics)):
-        for row in (yield from saga_rows.find_by_id(admin, instance_id(source, event_id, name))):
-            last = next((entry.emitted for entry in reversed(row.record.timeline) if entry.emitted), ())[-CAUSED_MAX:]
-            ids += [saga_event_id(row.id, row.record.instance.stage, type, last[:n].count(type)) for n, type in enumerate(last)]
+        ids += yield from _ending(admin, instance_id(source, event_id, name))
+    return ids
+
+
+def _ending(admin: AdminSteps, instance: str) -> Steps[list[str]]:
+    """Returns the ids that the events of an instance's end can have."""
+    try:
+        rows = yield from saga_rows.find_by_id(admin, instance)
+    except ConfigError:  # `sagas show` says why the row cannot be read; the rest of the trace is needed all the more
+        return []
+    ids = []
+    for row in rows:
+        last = next((entry.emitted for entry in reversed(row.record.timeline) if entry.emitted), ())[-CAUSED_MAX:]
+        ids += [saga_event_id(row.id, row.record.instance.stage, type, last[:n].count(type)) for n, type in enumerate(last)]
     return ids
 
 

@@ -129,7 +129,8 @@ def purge(
             dropped = partial(purge_rows.delete_dropped, admin, consumer=row.id)
             _batches(connection, admin, "dropped events", purged, keep_going, dropped)
             if row.id in sagas:
-                closed = partial(purge_rows.delete_sagas, admin, consumer=row.id, topics=row.topics)
+                topics = run(purge_rows.unsettled_topics(admin, row.id), connection).union(row.topics)
+                closed = partial(purge_rows.delete_sagas, admin, consumer=row.id, topics=topics)
                 _batches(connection, admin, "sagas", purged, keep_going, closed)
     _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)

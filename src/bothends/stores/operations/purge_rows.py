@@ -39,6 +39,7 @@ __all__ = [
     "last_deletions",
     "note_purged",
     "oldest_processed_s",
+    "unsettled_topics",
 ]
 
 _KEYS = {
@@ -212,6 +213,17 @@ def delete_expired_inbox_rows(admin: AdminSteps, limit: int) -> Steps[int]:
 def delete_dropped(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int]:
     """Deletes a consumer's records of dropped events, as far as its inbox is purged."""
     return _delete(admin, _DROPPED, limit, consumer=consumer)
+
+
+def unsettled_topics(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
+    """Alone. Returns the topics of a consumer's dead and parked messages, which it may have left. Reads one row of each."""
+    topics: set[str] = set()
+    for rows in ("dead_letters where state = 'open' and", "parked where"):  # the order in which a redrive moves a message
+        text = f"select topic from {{s}}.{rows} consumer = :consumer and topic > :after order by topic limit 1"
+        after = ""
+        while found := (yield admin.sql(text, consumer=consumer, after=after)).rows:
+            topics.add(after := found[0][0])
+    return topics
 
 
 def delete_sagas(admin: AdminSteps, limit: int, *, consumer: int, topics: Iterable[str]) -> Steps[int]:
