@@ -8,6 +8,7 @@ import bothends
 SOURCE = Path(bothends.__file__).parent
 LOGGING = ("worker", "relay", "brokers", "handling", "legacy", "verification", "runtime", "telemetry/outages.py")
 FINDING = (
+    "sagas/status_hooks.py",
     "admin/failovers.py",
     "admin/health.py",
     "admin/lag.py",
@@ -59,6 +60,7 @@ FINDINGS = {
     "topic_made_anew": "topic_lost",
     "topic_not_created": "topic_unavailable",
     "topic_unavailable": "topic_unavailable",
+    "saga_replies_left": "saga_stuck",
 }
 """The kinds of findings that show what a line tells, if it lasts."""
 PASSING = {
