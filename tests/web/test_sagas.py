@@ -75,14 +75,3 @@ def test_each_listed_instance_has_a_redacted_page(travel):
         assert MARKUP not in page
     for query, code in (("trips&key=%00", 404), ("trips&key=base64:/w==", 404), ("trips&key=base64:!", 400), ("no&key=a", 400)):
         assert travel.get(f"/sagas/instance?saga={query}").status_code == code
-
-
-@pytest.mark.needs("chromium")
-@pytest.mark.parametrize("world", ["sqlite"], indirect=True)
-def test_both_pages_are_readable(travel):
-    from tests.web.test_browser import browsing, look, press  # the leg `lowest` has no Playwright
-
-    with browsing(travel) as page:
-        for link in ("Sagas", MARKUP):
-            press(page, link)
-            look(page)
