@@ -14,6 +14,7 @@ from bothends.codecs.cloudevents import from_record
 from bothends.codecs.debezium import unpacked
 from bothends.codecs.outbox_rows import sequence_of
 from bothends.codecs.resent import Resent, find, hidden
+from bothends.core.begun import history_has_run, history_with_not_sent, history_with_undone_run
 from bothends.core.circuit import Circuit
 from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
@@ -116,6 +117,8 @@ class Delivery(msgspec.Struct, eq=False):
     which shows whether it is to blame."""
     begun: bool = False
     """Whether its handler was called."""
+    doubtful_runs: int = 0
+    """Its runs that are not in its history yet and may have had an effect: all that did not end with ``NotSent``."""
     preceding_runs: int = 0
     """How many messages had run before it in the transaction in which it failed. It then runs again alone, which shows
     whether it is to blame."""
@@ -230,6 +233,8 @@ class Delivery(msgspec.Struct, eq=False):
         """Returns the message as it is stored when it is parked or dead, with the position of its first delivery."""
         fingerprint = cause_of_task(fingerprint, task_of(self.message))
         self.why = reason, error, fingerprint
+        if self.doubtful_runs:
+            self.history = history_with_undone_run(self.history, attempt=self.attempts + 1)
         if (was := self.stored) is not None:
             return was._replace(
                 attempts=self.attempts,
@@ -271,10 +276,13 @@ class Delivery(msgspec.Struct, eq=False):
                 raise Undecodable("an upcaster has dropped the event between two runs of its handler", reason="schema")
             self.event = event
         self.begun = True
+        self.doubtful_runs += 1
 
     def charge(self, failure: Failure) -> None:
         """Counts the run that has just failed."""
         self.preceding_runs = 0
+        if self.begun and not (self.doubtful_runs or history_has_run(self.history)):
+            failure = replace(failure, history=history_with_not_sent(failure.history))
         self.failure = replace(failure, fingerprint=cause_of_task(failure.fingerprint, task_of(self.message)))
         self.attempts = failure.attempts
         self.crashes = failure.crashes

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from bothends.core.batch_calls import grouped
 from bothends.core.message_names import task_of
+from bothends.core.unavailability import is_not_sent
 from bothends.errors import Undecodable
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import (
@@ -137,6 +138,8 @@ class HandlerCalls:
         except NotBegun:
             self._discarded_runs.runs.pop()
             self.open_call = None
+            for delivery in deliveries:
+                delivery.doubtful_runs -= 1
             raise
         self.open_call = None  # not in a ``finally``: an abandoned thread must not touch what its successor has set
         seconds = batch_sizer.clock() - began_s - called.waited_s
@@ -147,6 +150,8 @@ class HandlerCalls:
             self.slowest_run = seconds, head
         self._handler_overran = self._handler_overran or seconds > self._config.timeout_of(head.handler)
         if not called.is_good():
+            if len(deliveries) == 1 and called.error is not None and is_not_sent(called.error):
+                head.doubtful_runs -= 1
             self._raise_verdict(called, deliveries)
         self.succeeded_count += len(deliveries)
         return called

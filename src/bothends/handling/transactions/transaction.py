@@ -202,6 +202,7 @@ class HandlerTransaction(ABC):
         head = part[0]
         if suspect is not None:
             yield from self._judge_suspect(head, suspect)
+            head.doubtful_runs += 1  # the start marker that shows the earlier run is deleted with this one's outcome
         if self.config.consumer.commands:
             expire(self.config, part)
         on_dead = self.calls.on_dead = head.on_dead

@@ -1,0 +1,35 @@
+"""Records in a message's history whether its handler may have had an effect.
+
+A message is *not begun* if its handler has never run, or if every run ended with ``NotSent`` or ``not_sent=True``. The last
+entry of the history says so for all runs. A worker of an earlier release does not write that mark, so its runs count as begun.
+``stores/common/begun.py`` has the whole test, which also looks at outside calls and at runs in progress.
+"""
+
+from __future__ import annotations
+
+import json
+
+from bothends.core.consuming import history_with
+
+__all__ = ["history_has_run", "history_with_not_sent", "history_with_undone_run"]
+
+_NOT_SENT_END = '"not_sent": true}]'
+"""How a history with the mark ends. A user's text cannot end it like this, because JSON escapes its quotation marks."""
+
+
+def history_has_run(history: str) -> bool:
+    """Returns whether the history has a run that may have had an effect."""
+    return history != "[]" and not history.endswith(_NOT_SENT_END)
+
+
+def history_with_not_sent(history: str) -> str:
+    """Marks the last entry, to say that neither this run nor an earlier one had an effect."""
+    *earlier, last = json.loads(history)
+    return json.dumps([*earlier, last | {"not_sent": True}], ensure_ascii=False)
+
+
+def history_with_undone_run(history: str, *, attempt: int) -> str:
+    """Records a run that began, and was rolled back or interrupted without a failure of its own."""
+    if history_has_run(history):
+        return history
+    return history_with(history, at="", attempt=attempt, error="a run was rolled back or interrupted", trace="")
