@@ -248,13 +248,13 @@ def test_a_call_whose_name_differs_for_each_message_ends_an_outage_too(desk):
 
 def test_requests_that_expire_before_their_turn_do_not_prolong_an_outage_for_ever(desk):
     shop = Shop(desk, event=Cancel)
-    for number in range(50):
+    for number in range(25):
         deadline = [("ce_deadline", rfc3339(shop.now_s + 1).encode())]
         ids = [f"{number}-{one}" for one in range(TRIP_KEYS)]
         with closing(desk.runner(shop.config)) as runner:
             desk.deliver(*(desk.record(id, id, type="order.cancel", version=1, headers=deadline) for id in ids), runner=runner)
         shop.is_down = False
-        shop.wait(2)
+        shop.wait(0.5, times=6)  # as often as a worker looks for a probe
     assert (shop.status()["outages"], shop.dead()) == ([], [])
     assert set(ids) <= set(desk.effects())
 

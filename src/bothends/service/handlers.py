@@ -66,6 +66,8 @@ class Handler:
     """Its limits, besides those of its consumer."""
     read_value: Callable[[Any, Message, By], object] = read_field
     """Returns an event's value of a limit's ``by``."""
+    skips_run: bool = False
+    """Whether it replaces the handler of a message that needs no run. It passes no gate and no middleware."""
 
     @property
     def name(self) -> str:

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from bothends.errors import ConfigError
-from bothends.handling.transactions.replies import EXPIRED
 from bothends.service import Handler, gives_coroutines, name_of
 
 if TYPE_CHECKING:
@@ -37,7 +36,7 @@ def wrap_in_middleware(config: ConsumerConfig, handler: Handler) -> Callable[[An
     is_async = config.consumer.is_async
     call: Callable[[Any, Any], Any] = function if handler.takes_context else (lambda event, ctx: function(event))
     call = _make_asynchronous(call) if is_async else _make_synchronous(call)
-    for middleware in () if config.consumer.is_bare or handler is EXPIRED else reversed(config.consumer.service.middleware):
+    for middleware in () if config.consumer.is_bare or handler.skips_run else reversed(config.consumer.service.middleware):
         call = (_apply_async_middleware if is_async else _apply_middleware)(middleware, call)
     return call
 

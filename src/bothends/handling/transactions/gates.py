@@ -16,6 +16,7 @@ from typing import NamedTuple
 from bothends.handling.transactions.commands import Commands
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery, Waiting
+from bothends.handling.transactions.skipped_runs import needs_run
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
@@ -49,7 +50,7 @@ class Gate:
         return False
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        """Sets ``waiting`` of those that must wait in any case. It gets all runnable messages that are left of a batch, so that
+        """Sets ``waiting`` of those that must wait in any case. It gets all messages of a batch that still need a run, so that
         they can be parked together."""
         yield from ()
 
@@ -93,12 +94,12 @@ class Passage:
         """Returns the messages of the next transaction. ``first_part`` returns those that could share one without gates."""
         wait_behind(pending)
         for gate in self._gates:
-            if runnable := [delivery for delivery in pending if delivery.is_runnable]:
+            if runnable := list(filter(needs_run, pending)):
                 yield from gate.set_aside(self._config, runnable)
                 wait_behind(pending)
         part = first_part(pending)
         for gate in self._gates:
-            if any(delivery.is_runnable for delivery in part):
+            if any(map(needs_run, part)):
                 part = yield from gate.reserve(self._config, part)
                 wait_behind(part)
         return part
@@ -106,7 +107,7 @@ class Passage:
     def confirm(self, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Returns the messages that go on after their start marker is written; perhaps none."""
         for gate in self._gates:
-            if any(delivery.is_runnable for delivery in part):
+            if any(map(needs_run, part)):
                 part = yield from gate.confirm(self._config, part, marker)
         return part
 

@@ -18,7 +18,7 @@ from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery, Waiting
 from bothends.handling.transactions.gates import Gate, LineRoom
 from bothends.handling.transactions.limit_counters import POLL_S, LimitCounters, Taken
-from bothends.handling.transactions.limit_uses import cut_before, exempt_expired_requests, find_uses, separate_known_outcomes
+from bothends.handling.transactions.limit_uses import cut_before, find_uses, separate_known_outcomes
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
 from bothends.stores.steps import Steps
@@ -64,8 +64,6 @@ class LimitGate(Gate):
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Sets aside what would overtake keys in a line, and what will only be parked behind its own key."""
         inbox = config.store.inbox
-        if config.consumer.commands:
-            yield from exempt_expired_requests(config, deliveries)
         limited = [delivery for delivery in deliveries if find_uses(self._consumer, delivery)]
         if not limited:
             return

@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import takewhile
 
-from bothends.asking.reply_rows import is_over
 from bothends.core.error_texts import quote_error
 from bothends.core.limits import Limit, Use, text_of_value
 from bothends.errors import Undecodable
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting
-from bothends.handling.transactions.replies import EXPIRED, expire, expire_unless_begun
 from bothends.service import Consumer
 from bothends.stores.steps import Steps
 
-__all__ = ["cut_before", "exempt_expired_requests", "find_uses", "separate_known_outcomes"]
+__all__ = ["cut_before", "find_uses", "separate_known_outcomes"]
 
 
 def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
@@ -45,16 +43,6 @@ def _use_of(limit: Limit, delivery: Delivery) -> Use:
     redactor = delivery.redactor
     is_secret = bool(redactor) and (not isinstance(limit.by, str) or redactor.text(text, [limit.by]) != text)
     return Use.of_value(limit.name, text, is_secret=is_secret)
-
-
-def exempt_expired_requests(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
-    """Their handlers are not called. If they took slots, a backlog of them would make all later requests expire too."""
-    expire(config, deliveries)
-    for delivery in deliveries:
-        if delivery.effects and is_over(dict(delivery.record.headers), config.now()):
-            yield from expire_unless_begun(config, delivery)
-        if delivery.handler is EXPIRED:
-            delivery.uses = ()
 
 
 def separate_known_outcomes(config: ConsumerView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:

@@ -22,7 +22,7 @@ from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["EXPIRED", "ReplyRow", "expire", "expire_unless_begun", "send_replies", "store_replies", "waiting_commands"]
+__all__ = ["EXPIRED", "ReplyRow", "has_deadline", "has_missed_deadline", "send_replies", "store_replies", "waiting_commands"]
 
 _log = logs.get("worker")
 _NO_REPLY = failure("no_reply", "the command was carried out, but its handler gave no answer: call ctx.reply before it returns")
@@ -111,35 +111,21 @@ EXPIRED = Handler(
     is_async=False,
     takes_context=True,
     effects=False,
+    skips_run=True,
 )
 
 
-def expire(config: ConsumerView, part: Sequence[Delivery]) -> None:
-    """Gives requests whose deadline has passed a handler that only says so, unless their own has ``effects=True``."""
-    for delivery in part:
-        if not delivery.effects and _has_deadline(delivery) and _is_past_deadline(config, delivery):
-            delivery.handler = EXPIRED
-            delivery.event = None
-
-
-def expire_unless_begun(config: ConsumerView, delivery: Delivery) -> Steps[bool]:
-    """Alone. Expires a request before a run with ``effects=True``, and returns whether it has expired. No rollback undoes
-    such a run, so the first verdict is stored among the outside calls, and binds all later runs and all workers."""
-    if not _has_deadline(delivery):
-        return False
-    is_missed = _is_past_deadline(config, delivery)
-    if (yield from record_deadline(config.store.admin, config.number, delivery.name, is_missed=is_missed)):
-        delivery.handler = EXPIRED
-        delivery.event = None
-    return delivery.handler is EXPIRED
-
-
-def _has_deadline(delivery: Delivery) -> bool:
+def has_deadline(delivery: Delivery) -> bool:
     return delivery.handler is not None and delivery.handler.event.command and DEADLINE in dict(delivery.record.headers)
 
 
-def _is_past_deadline(config: ConsumerView, delivery: Delivery) -> bool:
-    return is_over(dict(delivery.record.headers), config.now())
+def has_missed_deadline(config: ConsumerView, delivery: Delivery) -> Steps[bool]:
+    """Alone. Returns whether a request must not get a run with ``effects=True``. No rollback undoes such a run, so the first
+    verdict is stored among the outside calls, and binds all later runs and all workers."""
+    if not has_deadline(delivery):
+        return False
+    is_missed = is_over(dict(delivery.record.headers), config.now())
+    return (yield from record_deadline(config.store.admin, config.number, delivery.name, is_missed=is_missed))
 
 
 def waiting_commands(consumer: Consumer, delivery: Delivery) -> list[str]:

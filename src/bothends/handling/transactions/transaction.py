@@ -34,8 +34,9 @@ from bothends.handling.transactions.gates import Passage, TooLate
 from bothends.handling.transactions.handler_calls import HandlerCalls, may_call_user_code
 from bothends.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
 from bothends.handling.transactions.pending_writes import PendingWrites
-from bothends.handling.transactions.replies import expire, expire_unless_begun
+from bothends.handling.transactions.replies import EXPIRED, has_missed_deadline
 from bothends.handling.transactions.sequences import find_out_of_sequence
+from bothends.handling.transactions.skipped_runs import skip_needless_runs, skip_run
 from bothends.handling.transactions.start_marker import StartMarker
 from bothends.handling.transactions.verdict import (
     Contended,
@@ -115,6 +116,7 @@ class HandlerTransaction(ABC):
                 raise NotBegun
             yield from execute_bookkeeping(self.marker.delete())  # a wait is no run, and slots end with it
             yield from self._judge_suspects_ahead(pending)
+            yield from execute_bookkeeping(skip_needless_runs(self.config, pending))
             part: Sequence[Delivery] = yield from execute_bookkeeping(self._passage.select(pending, first_part))
         except NotBegun:
             if head.is_runnable:
@@ -195,7 +197,8 @@ class HandlerTransaction(ABC):
                 yield from execute_bookkeeping(self.marker.delete())  # a duplicate's COMMIT leaves it
                 yield from execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
         if self.config.outages.is_active():
-            yield from self.config.outages.note_successes(self.config, part)
+            runs = [delivery for delivery in part if delivery.handler is None or not delivery.handler.skips_run]
+            yield from self.config.outages.note_successes(self.config, runs)
 
     def _prepare_runs(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
         """Decides what the transaction will call, and commits what must be known if that kills the process."""
@@ -203,8 +206,7 @@ class HandlerTransaction(ABC):
         if suspect is not None:
             yield from self._judge_suspect(head, suspect)
             head.doubtful_runs += 1  # the start marker that shows the earlier run is deleted with this one's outcome
-        if self.config.consumer.commands:
-            expire(self.config, part)
+        yield from execute_bookkeeping(skip_needless_runs(self.config, part))
         on_dead = self.calls.on_dead = head.on_dead
         if any(may_call_user_code(delivery) for delivery in part):
             if suspect is not None:
@@ -238,7 +240,8 @@ class HandlerTransaction(ABC):
         if must_not_run or (yield from execute_bookkeeping(check_sequence())):
             yield from self._settle_without_handler(delivery)
             return
-        if (yield from execute_bookkeeping(expire_unless_begun(self.config, delivery))):
+        if (yield from execute_bookkeeping(has_missed_deadline(self.config, delivery))):
+            skip_run(delivery, EXPIRED)
             return  # it has another handler now, which runs next
         if self._passage is not None:
             self._passage.admit([delivery])

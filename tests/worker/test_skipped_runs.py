@@ -1,0 +1,30 @@
+"""A message that needs no run passes every gate."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from bothends.handling.transactions.delivery import Waiting
+from bothends.handling.transactions.gates import Gate
+from tests.worker.test_expired_requests import Cancel
+
+
+class Closed(Gate):
+    def set_aside(self, config, deliveries):
+        for delivery in deliveries:
+            delivery.waiting = Waiting("closed")
+        yield from ()
+
+
+@pytest.mark.parametrize("effects", [False, True])
+def test_an_expired_request_passes_a_closed_gate(desk, effects):
+    ran = []
+    desk.declare(lambda _, ctx: ran.append(ctx.message.id), event=Cancel, effects=effects)
+    desk._config = replace(desk.config, gates=[Closed()])
+    records = [
+        desk.record(id, id, type="order.cancel", version=1, headers=[("ce_deadline", b"%d-01-01T00:00:00Z" % year)])
+        for id, year in [("late", 2020), ("timely", 2030), ("later", 2020)]
+    ]
+    assert (desk.deliver(*records), ran) == (["processed", "parked", "processed"], [])
