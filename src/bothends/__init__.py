@@ -72,7 +72,7 @@ if TYPE_CHECKING:
     from bothends.versions import downcast as downcast
     from bothends.versions import upcast as upcast
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 _ROOMS = {
     "codecs.timer_calls": "TimerOptions",

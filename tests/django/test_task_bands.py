@@ -8,7 +8,7 @@ import pytest
 
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, dead, write_tasks
-from tests.releases.listed import RELEASES
+from tests.releases.listed import BY_VERSION
 from tests.waiting import HANG_S
 
 SETTINGS = f"""
@@ -150,7 +150,7 @@ def test_health_tells_of_calls_in_bands_that_were_switched_off(on_sqlite):
 @pytest.mark.history
 @pytest.mark.durable
 def test_an_upgrade_raises_no_finding_and_a_rollback_is_not_silent(project):
-    earlier = {"PYTHONPATH": RELEASES[-1].environment()["PYTHONPATH"]}
+    earlier = {"PYTHONPATH": BY_VERSION["0.2.0"].environment()["PYTHONPATH"]}  # it has no priorities
     prepared(project)
     start_worker(project, "run", **earlier)
     assert "priority_ignored" in project.python(THREE)

@@ -50,6 +50,8 @@ class Release:
 
 
 RELEASES = tuple(Release(**line) for line in tomllib.loads((ROOT / "releases.toml").read_text())["releases"])
+BY_VERSION = {release.version: release for release in RELEASES}
+"""For tests of what one release lacks or does differently. Of two releases with one version, it has the later one."""
 
 
 @functools.cache

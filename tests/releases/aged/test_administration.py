@@ -7,12 +7,13 @@ import pytest
 
 from tests.acceptance.aged import AgedServer
 from tests.releases.aged import shop
-from tests.releases.listed import RELEASES
+from tests.releases.listed import BY_VERSION, RELEASES
 
 pytestmark = pytest.mark.needs("postgresql")
 
 OLD = [f"old-{number}" for number in range(20)]
-LAST = RELEASES[-1]
+EARLY = BY_VERSION["0.2.0"]
+"""Its broker has a table for each day, and its relays do not record where a cursor is valid."""
 
 
 def promote(site):
@@ -86,7 +87,8 @@ def forget_the_old(site):
     ("move", "broker", "release"),
     [
         *(pytest.param(move, "embedded", None, id=move.__name__) for move in TOOLS + COPIES),
-        *(pytest.param(move, "postgresql", LAST, id=f"{move.__name__}-{LAST}", marks=pytest.mark.history) for move in TOOLS),
+        *(pytest.param(move, "postgresql", EARLY, id=f"{move.__name__}-{EARLY}", marks=pytest.mark.history) for move in TOOLS),
+        pytest.param(promote, "postgresql", RELEASES[-1], id=f"promote-{RELEASES[-1]}", marks=pytest.mark.history),
     ],
 )
 def test_no_effect_is_repeated_or_lost(site, move):
@@ -118,7 +120,7 @@ def test_no_effect_is_repeated_or_lost(site, move):
     [
         pytest.param(restore_into_a_new_database, None, id="new"),
         pytest.param(restore_over_the_old, None, id="clean"),
-        pytest.param(restore_over_the_old, LAST, id=f"clean-{LAST}", marks=pytest.mark.history),
+        pytest.param(restore_over_the_old, EARLY, id=f"clean-{EARLY}", marks=pytest.mark.history),
     ],
 )
 def test_events_that_waited_in_an_old_backup_do_not_run_twice(site, restore):
@@ -160,7 +162,8 @@ def test_first_deliveries_run_however_old_they_are(site):
 
 
 @pytest.mark.history
-def test_a_long_upgrade_makes_no_dead_letter_at_a_worker_of_the_last_release(site):
+@pytest.mark.parametrize("earlier", [EARLY, RELEASES[-1]], ids=str)
+def test_a_long_upgrade_makes_no_dead_letter_at_a_worker_of_an_earlier_release(site, earlier):
     site.rewrite("inbox_keep=timedelta(days=8) if _EMBEDDED else None", "inbox=False")
     site.place("first")
     site.work_until("first")
@@ -169,7 +172,7 @@ def test_a_long_upgrade_makes_no_dead_letter_at_a_worker_of_the_last_release(sit
     promote(site)
     with site.at_work("relay"):
         site.until(lambda: "waited" in site.published())
-    site.release = LAST
+    site.release = earlier
     with site.at_work():
         site.until(lambda: "waited" in site.effects() or site.dead())
     assert (site.effects(), site.dead()) == (["first", "waited"], [])

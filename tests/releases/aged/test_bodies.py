@@ -3,7 +3,7 @@
 import pytest
 
 from bothends import DuplicateEventId
-from tests.releases.listed import RELEASES
+from tests.releases.listed import BY_VERSION
 
 pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.parametrize("broker", ["postgresql"])]
 
@@ -13,7 +13,7 @@ def has_body(site, name):
     return body in text or body.encode().hex() in text
 
 
-@pytest.mark.parametrize("release", [None, pytest.param(RELEASES[-1], marks=pytest.mark.history)], ids=str)
+@pytest.mark.parametrize("release", [None, pytest.param(BY_VERSION["0.2.0"], marks=pytest.mark.history)], ids=str)
 @pytest.mark.parametrize("remover", ["relay", "purge"])
 def test_twenty_days_after_an_event_was_handled_a_dump_has_its_body_nowhere(site, remover):
     site.place("old")
