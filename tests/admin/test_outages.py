@@ -10,7 +10,7 @@ from bothends.admin.console import Console
 from bothends.admin.health import findings
 from bothends.app import of
 from bothends.brokers import open_broker
-from bothends.brokers.contract import Outgoing, QueueState
+from bothends.brokers.contract import Outgoing
 from bothends.core.circuit import Circuit, CircuitState
 from bothends.core.retention import Window
 from bothends.stores import outage_rows
@@ -54,9 +54,3 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
 def test_a_try_that_no_worker_makes_is_not_promised():
     outage = {"name": "order.placed", "system": "stripe", "state": "probing", "age_s": 500.0, "next_try_s": 0.0}
     assert outages.sentence(outage).endswith("a try is running, or waits for a worker")
-
-
-def test_a_queue_that_tells_no_age_is_as_old_as_the_outage():
-    consumer = {"outages": [{"state": "probing", "age_s": 500.0}, {"state": "retrying", "age_s": 900.0}]}
-    queues = [QueueState("q", True, 7), QueueState("q", True, None), QueueState("q", True, 0), QueueState("q", True, 7, 30.0)]
-    assert [outages.backlog_age_s(consumer, queue) for queue in queues] == [500.0, 500.0, None, 30.0]

@@ -1,11 +1,9 @@
-"""Finds calls in a band of priority that no worker reads, as after a rollback, and calls that higher bands keep waiting."""
+"""Finds calls in a band of priority that no worker reads, as after a rollback."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-
 from bothends.admin.status_types import ConsumerStatus
-from bothends.brokers.contract import Broker, Lag, queues_for
+from bothends.brokers.contract import Broker, queues_for
 from bothends.core.display import amount
 from bothends.errors import PublishError
 from bothends.repairs.audit import consumer_row
@@ -16,10 +14,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import Trouble
 
-__all__ = ["left_in", "starving", "unread"]
-
-_YOUNG_S = 60.0
-"""Seconds of waiting below which the broker is not asked for a retention."""
+__all__ = ["left_in", "unread"]
 
 
 def unread(admin: AdminSteps, consumer: ConsumerStatus, declared: Consumer) -> Steps[list[str]]:
@@ -44,21 +39,6 @@ def left_in(broker: Broker, group: str, topics: list[str]) -> list[Trouble]:
             "release that has that option. To do without, remove the priorities first, and the topics once they are empty",
         )
     ]
-
-
-def starving(broker: Broker, group: str, declared: Consumer, waited_s: Callable[[Sequence[Lag]], float]) -> list[Trouble]:
-    """Finds lower bands of a log whose next call has used half of the retention. Workers get on, so nothing else tells
-    until its loss stops them. ``waited_s`` returns the age of the next record. Raises as ``Broker.read`` does."""
-    _, middle, low = declared.bands
-    lags = broker.lag(group, declared.bands)
-    found = []
-    for topic in (middle, low) if any(lag.high for lag in lags if lag.topic != middle) else ():
-        if (age_s := waited_s([lag for lag in lags if lag.topic == topic])) > _YOUNG_S:
-            window = broker.window(topic)
-            if (keep_s := window.keep_s or window.segment_s) and age_s >= keep_s / 2:
-                what = f"a call has waited {age_s / 3600:.3g} h in topic {topic}, whose retention is {keep_s / 3600:.3g} h"
-                found.append(Trouble("backlog_old", what, "start more workers, or raise the topic's retention"))
-    return found
 
 
 def _exists(broker: Broker, topic: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from bothends.admin import bands, outages, queues, troubles
@@ -23,11 +23,13 @@ from bothends.stores.consumers import (
     SEEN_MAX,
     STALLED_S,
 )
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import Trouble, backlog_old
 
 __all__ = ["abandoned", "add_from_broker"]
 
 _LOOKED_MAX = 3
+_YOUNG_S = 10.0
+"""Seconds of waiting below which the broker is not asked for a retention."""
 
 
 def add_from_broker(
@@ -58,9 +60,6 @@ def _add_bands(
     try:
         topics = database.ask(bands.unread(database.store.admin, consumer, declared))
         consumer["troubles"] += map(troubles.as_json, bands.left_in(broker, consumer["group"], topics))
-        if consumer["lag"] and broker.features.positions and not topics and not consumer["positions_lost"]:
-            starving = bands.starving(broker, consumer["group"], declared, partial(_waited_s, broker))
-            consumer["troubles"] += map(troubles.as_json, starving)
     except BothendsError as error:
         unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
 
@@ -96,11 +95,18 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
         _add_pace(
             consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=not any(map(queue_of, consumer["topics"]))
         )
-        if outages.is_tripped(consumer):
-            expiring = outages.expiring_topics(broker, partitions, partial(_waited_s, broker))
-            consumer["troubles"] += map(troubles.as_json, expiring)
+        consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, partitions))
     except (PublishError, PositionLost) as error:
         unknown.append(unreachable(name, f"its next record cannot be read: {error}"))
+
+
+def _expiring_topics(broker: Broker, partitions: Sequence[Lag]) -> Iterator[Trouble]:
+    """Finds the topics whose next record has used half of its retention. Raises PublishError and PositionLost."""
+    for topic in sorted({one.topic for one in partitions if one.unread}):
+        if (age_s := _waited_s(broker, [one for one in partitions if one.topic == topic])) > _YOUNG_S:
+            window = broker.window(topic)
+            if trouble := backlog_old(f"topic {topic}", age_s, window.keep_s or window.segment_s or None):
+                yield trouble
 
 
 def _add_backlog(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:

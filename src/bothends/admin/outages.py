@@ -1,21 +1,18 @@
-"""Tells for which other systems a consumer's handlers wait, and warns before the broker's retention ends such a wait."""
+"""Tells for which other systems a consumer's handlers wait."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 
 from bothends.admin.hooks import Problem
 from bothends.admin.status_types import ConsumerNumbers, OutageStatus
-from bothends.brokers.contract import Broker, Lag, QueueState
 from bothends.core.circuit import CircuitState
 from bothends.core.display import rounded
-from bothends.events import queue_of
 from bothends.stores import outage_rows
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
 
-__all__ = ["backlog_age_s", "expiring_topics", "is_tripped", "problems", "read", "sentence"]
+__all__ = ["is_tripped", "problems", "read", "sentence"]
 
 _BLIP_S = 60.0
 """Seconds for which a few keys may find a system unavailable before that is a finding."""
@@ -60,24 +57,3 @@ def problems(consumer: ConsumerNumbers) -> Iterator[Problem]:
             fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits, at no attempt"
             fix += f". `bothends consumers resume {name}` tries at once" if one["state"] == "probing" else ""
             yield Problem(sentence(one), fix, "system_unavailable", one["age_s"], one["name"])
-
-
-def backlog_age_s(consumer: ConsumerNumbers, queue: QueueState) -> float | None:
-    """Returns the age of a queue's oldest message. If the broker does not tell, it is taken to be that of the longest outage
-    in which fetching may have paused."""
-    if queue.oldest_s is not None or queue.waiting == 0:
-        return queue.oldest_s
-    return max((one["age_s"] for one in consumer["outages"] if one["state"] != "retrying"), default=None)
-
-
-def expiring_topics(broker: Broker, partitions: Sequence[Lag], waited_s: Callable[[Sequence[Lag]], float]) -> Iterator[Trouble]:
-    """Finds the topics whose next record has used half of its retention. Raises PublishError and PositionLost."""
-    for topic in sorted({one.topic for one in partitions if one.unread and queue_of(one.topic) is None}):
-        window = broker.window(topic)
-        keep_s = window.keep_s or window.segment_s
-        if keep_s and (age_s := waited_s([one for one in partitions if one.topic == topic])) >= keep_s / 2:
-            yield Trouble(
-                "backlog_old",
-                f"a message has waited {age_s / 3600:.3g} h in topic {topic}, whose retention is {keep_s / 3600:.3g} h",
-                "raise the topic's retention before the broker deletes it: the consumer waits for another system",
-            )

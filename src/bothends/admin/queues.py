@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from bothends.admin import outages, troubles
+from bothends.admin import troubles
 from bothends.admin.console import Console
 from bothends.admin.status_types import ConsumerStatus
 from bothends.admin.topics import declared, has_manifests, in_use
@@ -23,11 +23,13 @@ from bothends.service.verifiable import manifest_topics
 from bothends.stores.consumers import Recorded
 from bothends.stores.operations import outbox_counts
 from bothends.stores.troubles import Trouble, backlog_old
+from bothends.worker.line_duties import PAUSING_KEYS
 
 __all__ = [
     "UNREAD_FIX",
     "ConsumerQueue",
     "backlog",
+    "backlog_age_s",
     "check_no_relay",
     "consumer_queues",
     "has_foreign_positions",
@@ -159,6 +161,15 @@ def resources(console: Console, service: str | None, note: Callable[[str], objec
     return found
 
 
+def backlog_age_s(consumer: ConsumerStatus, queue: QueueState) -> float | None:
+    """Returns the age of a queue's oldest message. If the broker does not tell, workers report the age of what they fetch.
+    If so much waits that they may have stopped fetching, the age of the longest wait stands in for it."""
+    may_have_paused = consumer["parked_full"] or consumer["waiting"] >= PAUSING_KEYS
+    if queue.oldest_s is None and queue.waiting != 0 and may_have_paused:
+        return consumer["key_ages_s"].get("waiting")
+    return queue.oldest_s
+
+
 def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
     """Adds ``lag`` and ``troubles`` to a consumer's numbers, or ``uncounted`` if the broker does not count. Returns the age of
     the oldest message, or 0 if that is unknown. Raises PublishError if the broker does not answer."""
@@ -175,7 +186,7 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
             gaps += [f"queue {queue_of(topic)} is missing"] if consumer["worker_seen_age_s"] is not None else []
         elif consumer["worker_seen_age_s"] is not None or broker.topic(topic).state != "missing":
             gaps.append(f"it has no queue for {topic}, and never gets the events that are published meanwhile")
-    found = [old for one in states if (old := backlog_old(one.name, outages.backlog_age_s(consumer, one), one.keep_s))]
+    found = [old for one in states if (old := backlog_old(one.name, backlog_age_s(consumer, one), one.keep_s))]
     if gaps:
         found.append(
             Trouble(

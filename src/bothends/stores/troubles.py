@@ -133,11 +133,11 @@ def _row(place: str, reporter: str) -> str:
 
 
 def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> Trouble | None:
-    """Returns the trouble of a queue with a message that has used half of its retention."""
+    """Returns the trouble of a queue or topic with a message that has used half of its retention."""
     if age_s is None or keep_s is None or age_s < keep_s / 2:
         return None
     return Trouble(
         "backlog_old",
         f"a message has waited {age_s / 3600:.3g} h in {queue}, which deletes it after {keep_s / 3600:.3g} h",
-        "start more workers, or raise the queue's retention",
+        "raise its retention, and remove the cause of the lag: too few workers, a limit, an outage or a pause",
     )

@@ -1,0 +1,49 @@
+"""``health`` warns before the broker deletes messages that a consumer has not read."""
+
+import time
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from bothends import Service
+from bothends.admin import queues, status
+from bothends.admin.console import Console
+from bothends.admin.health import findings
+from bothends.app import of
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Outgoing, QueueState
+from bothends.core.retention import Window
+from bothends.wiring import status_hooks
+from tests.waiting import HANG_S
+
+
+@pytest.mark.parametrize("cause", ["limit", "slow handler"])
+def test_any_lag_is_reported_at_half_of_the_retention(shelf, tmp_path, monkeypatch, cause):
+    def kinds_after(hours):
+        monkeypatch.setattr("bothends.admin.lag.time", SimpleNamespace(time=lambda: time.time() + hours * 3600))
+        return [one.kind for one in findings(status.read(console, None, status_hooks()), status_hooks())]
+
+    if cause == "limit":
+        shelf.parked("m1")
+        shelf.sql("update {s}.parked set reason = 'waiting'")
+    else:
+        shelf.inbox("m1", "p")
+    shelf.sql("update {s}.consumers set started_at = {ago:day_s}, seen_at = {in:day_s}", day_s=86_400)
+    url = f"embedded:///{tmp_path}/log.db"
+    service = Service("inventory", database=shelf.store.url, broker=url)
+    with closing(open_broker(url)) as broker, closing(Console(of(service))) as console:
+        monkeypatch.setattr(type(broker), "window", lambda broker, topic: Window(topic, 86_400))
+        broker.create_topic("orders.events", 1)
+        publisher = broker.publisher("test")
+        publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])
+        publisher.close(HANG_S)
+        assert kinds_after(11) == []
+        assert kinds_after(13) == ["backlog_old"]
+
+
+def test_a_queue_that_tells_no_age_is_as_old_as_the_wait_that_has_paused_fetching():
+    consumer = {"key_ages_s": {"waiting": 500.0, "retrying": 900.0}, "waiting": 1_000, "parked_full": False}
+    states = [QueueState("q", True, 7), QueueState("q", True, None), QueueState("q", True, 0), QueueState("q", True, 7, 30.0)]
+    assert [queues.backlog_age_s(consumer, state) for state in states] == [500.0, 500.0, None, 30.0]
+    assert queues.backlog_age_s(consumer | {"waiting": 5}, states[0]) is None
