@@ -311,15 +311,15 @@ class RetryAfter(Transient):
 
 
 class Unavailable(Transient):
-    """Raised by a handler: the other ``system`` is down, so this run costs no attempt.
+    """Raised by a handler: the other ``system`` is down, so this run uses no attempt until ``Retry.patience_s`` ends.
 
     Args:
         system: A short name, such as ``"stripe"``. ``health`` and the metrics show its first 100 characters, so put no data
             of the message into it.
         retry_after: Least seconds until the next call; at most 3,600 count. A text such as ``"30"`` is read as a number,
             and any other text is ignored.
-        not_sent: Within ``ctx.once``: the call has certainly had no effect, as with ``NotSent``. Otherwise its outcome is
-            unknown.
+        not_sent: The run has certainly had no effect, as with ``NotSent``. Otherwise the outcome of a ``ctx.once`` call is
+            unknown, and the message can no longer be dropped or withdrawn.
     """
 
     def __init__(self, system: str, *, retry_after: float | str | None = None, not_sent: bool = False) -> None:

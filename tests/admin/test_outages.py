@@ -45,6 +45,9 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
         add_outage(shelf, CircuitState.CLOSED, 61)
         assert kinds_after(0) == ["system_unavailable"]
         add_outage(shelf, CircuitState.OPEN, 600)
+        assert kinds_after(11) == ["system_unavailable", "stalled"], "workers would have parked that record"
+        shelf.parked("w1", b"k1")
+        shelf.sql("update {s}.parked set reason = 'waiting'")
         assert kinds_after(11) == ["system_unavailable"], "it is no stall"
         assert kinds_after(13) == ["backlog_old", "system_unavailable"]
         gauges = metrics.gauges(console, status.read(console, None, status_hooks()), status_hooks())
@@ -52,5 +55,5 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
 
 
 def test_a_try_that_no_worker_makes_is_not_promised():
-    outage = {"name": "order.placed", "system": "stripe", "state": "probing", "age_s": 500.0, "next_try_s": 0.0}
+    outage = {"name": "order.placed", "system": "stripe", "state": "probing", "age_s": 500.0, "next_try_s": 0.0, "values": []}
     assert outages.sentence(outage).endswith("a try is running, or waits for a worker")

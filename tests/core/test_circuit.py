@@ -1,12 +1,9 @@
-"""The circuit breaker, alone: its rules, and a model with many keys in which it must trip, probe and close."""
-
-import random
-from collections import deque
+"""The rules of the circuit breaker, without a database."""
 
 import pytest
 
 from bothends.core.circuit import (
-    DOUBTS,
+    HOLD_S,
     PACE_MAX,
     TRIP_KEYS,
     Circuit,
@@ -15,23 +12,24 @@ from bothends.core.circuit import (
     after_failure,
     after_step,
     after_success,
-    after_suspect_failure,
-    is_suspect,
-    weigh_failure,
+    circuit_name,
+    split_circuit_name,
     with_probe,
 )
+from bothends.core.limits import Use
 
 CLOSED, OPEN, RESUMING = CircuitState
+ACME = circuit_name("hook.due", Use.of_value("", "acme", is_secret=False))
 
 
-def fail(circuit, *keys, now_s=0.0, was_probe=False, **failed):
+def fail(circuit, *keys, now_s=0.0, has_untried=False, **failed):
     for key in keys:
-        circuit = after_failure(circuit, FailedCall(str(key), "stripe", **failed), now_s, was_probe=was_probe, delay_s=1.0)
+        circuit = after_failure(circuit, FailedCall(str(key), "stripe", **failed), now_s, delay_s=1.0, has_untried=has_untried)
     return circuit
 
 
-def is_message_to_blame(seen, present, failed, last_mark):
-    return weigh_failure(seen, present, failed._replace(last_mark=last_mark), doubts=0).spends_attempt
+def succeed(circuit, now_s=0.0, *, was_answered=False):
+    return after_success(circuit, now_s, began_open=circuit.is_open, was_answered=was_answered)
 
 
 def tripped(**failed):
@@ -42,13 +40,13 @@ def test_it_trips_only_on_several_keys_without_a_success_between():
     assert fail(Circuit.new(0.0), *["a"] * 100).state is CLOSED
     nearly = fail(Circuit.new(0.0), *range(TRIP_KEYS - 1))
     assert nearly.state is CLOSED
-    assert fail(after_success(nearly, None, 0.0), "last").state is CLOSED
+    assert fail(succeed(nearly), "last").state is CLOSED
     assert fail(nearly, "last").state is OPEN
 
 
 def test_runs_that_began_before_it_tripped_change_nothing():
     circuit = tripped()
-    assert after_success(circuit, Circuit.new(0.0), 0.5) == after_success(circuit, None, 0.5) == circuit
+    assert after_success(circuit, 0.5, began_open=False, was_answered=True) == circuit
     assert fail(circuit, "late", now_s=0.5) == circuit
 
 
@@ -61,133 +59,46 @@ def test_runs_that_began_before_it_tripped_change_nothing():
     ],
 )
 def test_the_pauses_between_probes_grow(failed, pauses):
-    circuit = tripped(**failed)
-    found = []
-    for _ in pauses:
-        found.append(circuit.next_s)
-        circuit = fail(with_probe(circuit, "k", 0.0), "k", was_probe=True, **failed)
-    assert found == pauses
+    circuit, now_s = tripped(**failed), 0.0
+    for pause_s in pauses:
+        assert circuit.next_s - now_s == pause_s
+        now_s = circuit.next_s
+        circuit = fail(with_probe(circuit, "probe", now_s), "probe", now_s=now_s, **failed)
 
 
 def test_a_clock_that_is_set_back_does_not_end_the_probes():
-    assert tripped(now_s=1e9).is_due(1e9 - 86_400)
-    assert not tripped(now_s=1e9).is_due(1e9)
+    assert [tripped().is_due(now_s) for now_s in (-86_400.0, 0.5, 1.0)] == [True, False, True]
 
 
-def test_it_resumes_by_doubling_after_each_step_with_a_success():
-    probing = with_probe(tripped(), "k", 1.0)
-    circuit = after_success(probing, probing, 1.0)
+def test_it_resumes_by_doubling_and_opens_again_when_failures_return():
+    circuit = succeed(tripped())
+    assert [fail(circuit, *range(keys)).state for keys in (TRIP_KEYS - 1, TRIP_KEYS)] == [RESUMING, OPEN]
     paces = []
-    for now_s in range(1, 8):
-        circuit = after_step(circuit, now_s)
+    while (circuit := after_step(circuit, circuit.next_s)).state is RESUMING:
         paces.append(circuit.pace)
-        assert after_step(circuit, now_s + 5) == circuit or circuit.state is CLOSED
-        circuit = after_success(circuit, circuit, now_s)
-    assert (paces, circuit.state) == ([2, 4, 8, 16, 32, PACE_MAX, 0], CLOSED)
+    assert (paces, circuit.state) == ([2, 4, 8, 16, 32, PACE_MAX], CLOSED)
 
 
-def test_it_closes_although_each_run_outlasts_its_step():
-    probing = with_probe(tripped(), "k", 1.0)
-    circuit = seen = after_success(probing, probing, 1.0)
-    for now_s in range(1, 80, 11):
-        circuit, earlier, seen = after_step(circuit, now_s), seen, circuit
-        circuit = after_success(circuit, earlier, now_s)
-    assert circuit.state is CLOSED
+def test_only_a_circuit_that_may_span_several_hosts_lets_untried_messages_go():
+    assert [tripped().holds_untried("hook.due", now_s) for now_s in (HOLD_S - 1, HOLD_S)] == [True, False]
+    assert tripped().holds_untried(ACME, 10 * HOLD_S)
+    assert tripped(is_costly=True).holds_untried("hook.due", 10 * HOLD_S), "each call might make a dead letter"
+    assert tripped(retry_after_s=3_600).holds_untried("hook.due", 3_600)
 
 
-def test_a_success_from_before_it_tripped_blames_nobody_afterwards():
-    before = Circuit.new(0.0)
-    circuit = fail(before, "m")
-    closed = fail(after_success(circuit, circuit, 1.0), *range(TRIP_KEYS)).closed(99.0)
-    assert not is_message_to_blame(closed, closed, FailedCall("m", "stripe"), before.mark)
+@pytest.mark.parametrize("has_untried", [True, False])
+def test_opening_again_does_not_prolong_the_wait_of_untried_messages(has_untried):
+    again = fail(succeed(tripped()), *range(TRIP_KEYS), now_s=HOLD_S, has_untried=has_untried)
+    assert again.holds_untried("hook.due", HOLD_S) is not has_untried
 
 
-def test_it_falls_back_when_failures_return_but_not_for_one_key():
-    probing = with_probe(tripped(), "k", 1.0)
-    resuming = after_step(after_success(probing, probing, 1.0), 1.0)
-    assert fail(resuming, "a").state is RESUMING
-    again = fail(resuming, "a", "b", now_s=2.0)
-    assert (again.state, again.since_s) == (OPEN, 0.0)
+def test_after_an_unknown_outcome_only_an_answered_call_is_a_success():
+    probing = with_probe(tripped(is_costly=True), "probe", 30.0)
+    assert (succeed(probing, 30.0).state, succeed(probing, 30.0).is_due(30.0)) == (OPEN, True)
+    assert succeed(probing, 30.0, was_answered=True).state is RESUMING
 
 
-def test_a_message_is_blamed_only_for_a_success_that_began_after_its_failure():
-    before = Circuit.new(0.0)
-    failed = FailedCall("m", "stripe")
-    circuit = fail(before, "m")
-    early = after_success(circuit, before, 1.0)
-    proven = after_success(circuit, circuit, 1.0)
-    assert is_message_to_blame(proven, proven, failed, before.mark)
-    assert not is_message_to_blame(early, early, failed, before.mark)
-    assert not is_message_to_blame(circuit, proven, failed, before.mark), "its own run began before that success"
-    assert not is_message_to_blame(proven, fail(proven, "other"), failed, before.mark), "the system is down again"
-    assert not is_message_to_blame(proven, proven, failed._replace(call="mail"), before.mark), "another call has worked"
-
-
-@pytest.mark.parametrize("state", [CLOSED, RESUMING])
-def test_suspects_do_not_hide_that_the_system_is_down_again(state):
-    probing = with_probe(tripped(), "k", 1.0)
-    circuit = after_success(probing, probing, 1.0)._replace(state=state)
-    failed = FailedCall("m", "stripe", last_mark=probing.serial)
-    calls = 0
-    while is_suspect(circuit, circuit, failed) and calls < 1_000:
-        calls += max(1, circuit.pace)
-        circuit = after_suspect_failure(circuit, 1.0, delay_s=30.0)
-        circuit = after_step(circuit, circuit.next_s + 10) if state is RESUMING else circuit
-    assert 10 < calls < 40
-    assert fail(circuit, *range(TRIP_KEYS)).state is OPEN
-
-
-@pytest.mark.parametrize("seed", range(30))
-def test_under_overlapping_runs_it_trips_calls_little_and_closes(seed):
-    """Runs take up to three seconds. Some keys always fail, and some probes die without a word."""
-    draw = random.Random(seed)
-    down_s = range(10, 610)
-    poisoned = set(draw.sample(range(2_000), draw.choice([0, 3, 40])))
-    circuit = Circuit.new(0.0)
-    untried, tried, running = deque(), deque(), []
-    marks, doubts, blamed, done = {}, {}, set(), set()
-    calls_while_down = 0
-    closed_at = None
-
-    def take(count):
-        return [(untried or tried).popleft() for _ in range(min(count, len(untried) + len(tried)))]
-
-    for now_s in range(900):
-        untried.extend(range(4 * now_s, min(4 * now_s + 4, 2_000)))
-        starting = []
-        if circuit.state is CLOSED:
-            starting = take(20)
-        elif circuit.state is RESUMING and (stepped := after_step(circuit, now_s)) != circuit:
-            circuit = stepped
-            starting = take(circuit.pace)
-        elif circuit.state is OPEN and circuit.is_due(now_s) and all(seen.state is not OPEN for *_, seen, _ in running):
-            starting = take(1)
-            circuit = with_probe(circuit, str(starting), now_s)
-        calls_while_down += len(starting) * (now_s in down_s)
-        running += [(now_s + draw.randrange(3), key, circuit, now_s not in down_s and key not in poisoned) for key in starting]
-        ended = [run for run in running if run[0] <= now_s]
-        running = [run for run in running if run[0] > now_s]
-        for _, key, seen, succeeds in draw.sample(ended, len(ended)):
-            if seen.state is OPEN and draw.random() < 0.1:
-                tried.append(key)
-            elif succeeds:
-                done.add(key)
-                circuit = after_success(circuit, seen, now_s)
-            else:
-                failed = FailedCall(str(key), "stripe", last_mark=marks.get(key, 0))
-                spends_attempt, doubts[key] = weigh_failure(seen, circuit, failed, doubts.get(key, DOUBTS))
-                if spends_attempt:
-                    blamed.add(key)
-                else:
-                    tried.append(key)
-                marks[key] = circuit.mark
-                if is_suspect(seen, circuit, failed):
-                    circuit = after_suspect_failure(circuit, now_s, delay_s=1.0)
-                else:
-                    circuit = after_failure(circuit, failed, now_s, was_probe=seen.state is OPEN, delay_s=1.0)
-        if closed_at is None and now_s >= down_s.stop and circuit.state is CLOSED:
-            closed_at = now_s
-    assert calls_while_down < 100
-    assert closed_at in range(down_s.stop, down_s.stop + 120)
-    assert done == set(range(2_000)) - poisoned
-    assert blamed <= poisoned
+def test_a_name_tells_its_handler_and_value():
+    secret = circuit_name("a #b", Use.of_value("", "anna@example.org", is_secret=True))
+    assert [split_circuit_name(name) for name in ("hook.due", ACME)] == [("hook.due", None), ("hook.due", "acme")]
+    assert (split_circuit_name(secret)[0], "anna" in secret) == ("a #b", False)

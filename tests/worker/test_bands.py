@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
+from bothends import Limit
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition, queues_for
 from bothends.brokers.queue.contract import Place
@@ -124,10 +125,10 @@ def test_lower_queues_take_no_room_from_higher_ones_and_one_record_of_each_is_ta
 
 
 @contextmanager
-def banded(desk, url, handler, concurrency):
+def banded(desk, url, handler, concurrency, **options):
     """Yields the broker, and a function that publishes so many messages to a band. Their ids begin with its letter."""
     topics = {band: f"{desk.service.name}.{band}" for band in BANDS}
-    desk.declare(handler, topic=list(topics.values()), batch_max=1, concurrency=concurrency, timeout_s=HANG_S)
+    desk.declare(handler, topic=list(topics.values()), batch_max=1, concurrency=concurrency, timeout_s=HANG_S, **options)
     desk.consumer.bands = desk.consumer.topics
 
     def send(band, count):
@@ -284,3 +285,24 @@ def test_on_kafka_a_worker_stores_the_positions_of_all_bands_before_it_leaves(pg
         with working(desk, broker):
             until(lambda: len(desk.rows("id", "inbox")) == 60)
         assert sum(lag.unread for lag in broker.lag(desk.consumer.name, desk.consumer.topics)) == 0
+
+
+@fast_time
+@pytest.mark.parametrize("by", [None, "amount"])
+def test_an_urgent_message_passes_those_that_wait_for_a_limit(on_sqlite, topic_prefix, by, monkeypatch):
+    """Without ``by`` the waiting keys also stop the fetching of their own band."""
+    monkeypatch.setattr("bothends.worker.line_duties.PAUSING_KEYS", 5)
+    begun = []
+    limit = Limit(f"l{uuid.uuid4().hex}", rate="1/6s", by=by)
+
+    def handle(event, ctx):
+        begun.append(ctx.message.id[0])
+
+    with banded(on_sqlite, f"memory://{topic_prefix}", handle, 2, limit=limit) as (broker, send):
+        send("l", 12)
+        with working(on_sqlite, broker):
+            until(lambda: len(begun) == 2)
+            send("m", 1)
+            send("h", 1)
+            until(lambda: len(begun) == 4)
+    assert "".join(begun[:4]) == "llhm"

@@ -1,4 +1,4 @@
-"""Another system's outage costs no attempt: the circuit of a handler, on real tables, driven by hand."""
+"""Another system's outage uses no retry: the circuit of a handler, on real tables, driven by hand."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from dataclasses import replace
 
 import pytest
 
-from bothends import NOT_DONE, NotSent, Retry, Unavailable
+from bothends import NOT_DONE, ConfigError, Limit, NotSent, Retry, Unavailable
 from bothends.admin import consumers, health, keys, status
-from bothends.core.circuit import TRIP_KEYS
+from bothends.core.circuit import HOLD_S, TRIP_KEYS
 from bothends.core.times import rfc3339
 from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.limit_gate import limit_gates
 from bothends.handling.transactions.line_waker import LineWaker
 from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.repairs.audit import Actor
@@ -29,12 +30,17 @@ class Shop:
         self.poisoned = set()
         self.calls = []
         self.now_s = 0.0
-        desk.declare(handler or self.handle, **{"retry": Retry(attempts=1)} | options)
+        self.declare(handler, **options)
+
+    def declare(self, handler=None, **options):
+        self.desk.declare(handler or self.handle, **{"retry": Retry(attempts=1)} | options)
         self.restart()
 
     def restart(self):
         """Becomes a worker that knows only what the database has."""
-        self.config = replace(self.desk.config, now=lambda: rfc3339(self.now_s), outages=OutageGate())
+        self.config = replace(
+            self.desk.config, now=lambda: rfc3339(self.now_s), outages=OutageGate(), gates=limit_gates(self.desk.consumer)
+        )
         self.desk.run(self.config.outages.refresh(self.config))
 
     def call(self, name, **how):
@@ -88,7 +94,7 @@ def test_an_outage_costs_no_attempt_and_few_calls_and_then_all_run_in_order(desk
     assert shop.calls == ids[:TRIP_KEYS]
     shop.restart()
     shop.wait(30, times=8)
-    assert shop.calls[TRIP_KEYS:] == ["f1", "g1", "h1", "i1", "j1", "a1", "b1", "c1"], "one at a time, untried keys first"
+    assert shop.calls[TRIP_KEYS:] == ["j1", "f1", "i1", "g1", "h1", "a1", "b1", "c1"], "untried keys first, from both ends"
     [finding] = [one for one in health.of_consumer(shop.status()) if one.kind == "system_unavailable"]
     assert "order.placed has waited" in finding.what
     assert finding.since_s >= 240
@@ -105,22 +111,26 @@ def test_an_outage_costs_no_attempt_and_few_calls_and_then_all_run_in_order(desk
     assert [caplog.text.count(event) for event in ("system_unavailable", "system_wait_ended")] == [1, 1]
 
 
-def test_a_poisoned_message_spends_an_attempt_for_each_success_after_its_failure(desk):
-    shop = Shop(desk, retry=Retry(attempts=2))
+def test_a_message_that_always_fails_waits_beside_successes_and_health_says_so(desk):
+    shop = Shop(desk)
     shop.is_down = False
     shop.poisoned = {"a1"}
-    shop.deliver("b1", "a1")
-    shop.wait(30, times=2)
+    shop.deliver("a1")
+    for number in range(40):
+        shop.wait(150)
+        assert shop.deliver(f"b{number}") == ["processed"]
+    assert (shop.dead(), desk.rows("attempts", "parked")) == ([], [(0,)])
+    assert shop.calls.count("a1") < 30, "its delay has grown to minutes"
+    [finding] = [one for one in health.of_consumer(shop.status()) if one.kind == "system_unavailable"]
+    assert finding.since_s > 5_000
+
+
+def test_the_patience_can_be_shorter(desk):
+    shop = Shop(desk, retry=Retry(attempts=2, patience_s=100))
+    shop.deliver("a1")
+    shop.wait(40, times=2)
     assert desk.rows("attempts", "parked") == [(0,)]
-    assert shop.deliver("b1") == ["duplicate"]
-    shop.wait(30)
-    assert desk.rows("attempts", "parked") == [(0,)]
-    for id, attempts in (("b2", 0), ("b3", 1)):
-        assert shop.deliver(id) == ["processed"]
-        shop.wait(30, times=3)
-        assert desk.rows("attempts", "parked") == [(attempts,)]
-    shop.deliver("b4")
-    shop.wait(30)
+    shop.wait(40, times=2)
     assert shop.dead() == [("a1", "unavailable", 2)]
 
 
@@ -154,7 +164,7 @@ def test_retry_after_is_honoured_by_a_message_and_by_probes_until_an_operator_sa
     shop.wait(1, times=2)
     shop.operate(keys.retry(desk.store.admin, desk.consumer.name, b"c", anna))
     shop.wait(1, times=2)
-    assert shop.calls == list("abcdefc")
+    assert shop.calls == list("abcdegc")
 
 
 def test_poisoned_keys_in_a_row_do_not_stop_the_rest(desk):
@@ -168,19 +178,83 @@ def test_poisoned_keys_in_a_row_do_not_stop_the_rest(desk):
     assert desk.effects() == ["x"]
 
 
-def test_poisoned_keys_of_a_quiet_night_let_the_circuit_close_and_then_spend_their_attempts(desk):
+def test_untried_messages_get_their_run_although_failing_ones_surround_them(desk):
     shop = Shop(desk)
     shop.is_down = False
+    failing = [chr(0x100 + number) for number in range(120)]
+    shop.poisoned = set(failing)
+    shop.deliver(*failing[:60], "x", *failing[60:])
+    shop.wait(HOLD_S / 3 - 1, times=3)
+    assert (desk.effects(), len(shop.calls)) == ([], TRIP_KEYS + 3)
+    shop.wait(3, times=2)
+    assert (desk.effects(), shop.dead()) == (["x"], [])
+
+
+def tenant_of(event):
+    return "broken" if event.order.islower() else "well"
+
+
+@pytest.mark.parametrize(
+    "options", [{"retry": Retry(attempts=1, by=tenant_of)}, {"limit": Limit("tenant", running=5, by=tenant_of)}]
+)
+def test_a_broken_tenant_delays_no_other_one(desk, options):
+    shop = Shop(desk, **options)
+    shop.is_down = False
     shop.poisoned = set("abcdefghij")
+    assert shop.deliver(*"abcdefgAhijB") == ["parked"] * 7 + ["processed"] + ["parked"] * 3 + ["processed"]
+    shop.wait(HOLD_S, times=2)
+    assert (shop.calls, shop.dead()) == (list("abcdeABjf"), []), "the successes have not closed its circuit"
+    [outage] = shop.status()["outages"]
+    assert (outage["name"], outage["state"], outage["values"]) == ("order.placed", "probing", ["broken"])
+    shop.poisoned = set()
+    shop.wait(30, times=5)
+    assert sorted(desk.effects()) == sorted("abcdefgAhijB")
+
+
+def test_a_run_that_changes_its_event_keeps_its_circuit(desk):
+    def handle(event, ctx):
+        object.__setattr__(event, "order", "CHANGED")
+        shop.call(ctx.message.id)
+
+    shop = Shop(desk, handle, retry=Retry(by=tenant_of))
+    shop.deliver("a")
+    assert shop.status()["outages"][0]["values"] == ["broken"]
+
+
+def test_a_failing_by_is_logged_and_kills_no_message(desk, caplog):
+    shop = Shop(desk, retry=Retry(attempts=1, by=lambda event: 1 / 0))
+    shop.deliver(*"abcdef")
+    assert (shop.calls, shop.dead()) == (list("abcde"), [])
+    assert "circuit_value_unreadable" in caplog.text
+
+
+def test_a_by_that_the_event_lacks_is_refused(desk):
+    with pytest.raises(ConfigError, match=r"Retry\(by='tenant'\) is no attribute of Placed"):
+        Shop(desk, retry=Retry(by="tenant"))
+
+
+def test_keys_over_their_limit_use_up_no_probe(desk):
+    limit = Limit("tenant", rate="1/d", by=lambda event: "big" if event.order.isupper() else event.order)
+    shop = Shop(desk, limit=limit, retry=Retry(attempts=1, by=lambda event: None))
+    for id in "Abcde":
+        shop.deliver(id)
+    shop.deliver(*"BCDxEFG")
+    shop.is_down = False
+    shop.wait(1)
+    shop.wait(0.001, times=6)
+    assert desk.effects() == ["x"]
+
+
+def test_keys_that_0_3_0_has_parked_for_a_whole_handler_are_taken_over(desk):
+    shop = Shop(desk)
     shop.deliver(*"abcdefghij")
-    shop.wait(30, times=12)
-    outcomes = []
-    for number in range(25):
-        outcomes += shop.deliver(f"x{number}")
-        shop.wait(15)
-    assert outcomes == sorted(outcomes), "once it has closed, it stays closed"
-    assert outcomes.count("parked") <= 10, "a probe and the steps"
-    assert sorted(shop.dead()) == [(id, "unavailable", 1) for id in "abcdefghij"]
+    as_before = "update {s}.outages set call = 'charge', proven = 7, pace = 3 where consumer = :number"
+    desk.connection.execute(desk.store.admin.change(as_before, number=shop.config.number))
+    shop.declare(retry=Retry(attempts=1, by="order"))
+    shop.is_down = False
+    shop.wait(1, times=8)
+    shop.wait(61, times=3)
+    assert (sorted(desk.effects()), desk.rows("handler", "outages")) == (list("abcdefghij"), [])
 
 
 @pytest.mark.parametrize(("ids", "outages"), [("a", 2), ("ab", 4)])
@@ -200,37 +274,18 @@ def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
     shop = Shop(desk)
     shop.deliver(*"abcdefg")
     desk.forward(2)
-    retry = KeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"f"))
+    retry = KeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"g"))
     commands = retry.commands()
     with closing(desk.runner(shop.config)) as runner:
         runner.drive(command for command in ())  # connects
         command = next(commands)
-        while not shop.config.outages.circuits["order.placed"].probe:
+        while desk.rows("probe", "outages") == [("",)]:
             command = commands.send(runner.perform(command))
     shop.restart()
     shop.wait(LEASE_S / 4, times=2)
     assert shop.calls == list("abcde")
     shop.wait(LEASE_S, times=2)
     assert {"f", "g"} <= set(shop.calls)
-
-
-def test_within_once_only_an_answer_to_that_call_is_a_success(desk):
-    def handle(event, ctx):
-        if event.order != "z":
-            ctx.once("charge", lambda key: shop.call(ctx.message.id, not_sent=True), result=str)
-
-    shop = Shop(desk, handle, effects=True)
-    shop.deliver("a1")
-    for id in ("z1", "z2"):
-        shop.deliver(id)
-        shop.wait(30)
-    assert (shop.dead(), desk.rows("state", "effects")) == ([], [("not_sent",)])
-    shop.is_down = False
-    shop.poisoned = {"a1"}
-    for id in ("b1", "b2"):
-        shop.deliver(id)
-        shop.wait(30)
-    assert shop.dead() == [("a1", "unavailable", 1)]
 
 
 def test_a_call_whose_name_differs_for_each_message_ends_an_outage_too(desk):
@@ -248,29 +303,27 @@ def test_a_call_whose_name_differs_for_each_message_ends_an_outage_too(desk):
 
 def test_requests_that_expire_before_their_turn_do_not_prolong_an_outage_for_ever(desk):
     shop = Shop(desk, event=Cancel)
-    for number in range(25):
+    for number in range(50):
         deadline = [("ce_deadline", rfc3339(shop.now_s + 1).encode())]
         ids = [f"{number}-{one}" for one in range(TRIP_KEYS)]
         with closing(desk.runner(shop.config)) as runner:
             desk.deliver(*(desk.record(id, id, type="order.cancel", version=1, headers=deadline) for id in ids), runner=runner)
         shop.is_down = False
-        shop.wait(0.5, times=6)  # as often as a worker looks for a probe
+        shop.wait(0.25, times=8)  # a worker looks more often
     assert (shop.status()["outages"], shop.dead()) == ([], [])
     assert set(ids) <= set(desk.effects())
 
 
-def test_probes_that_call_nobody_neither_prove_the_system_nor_shorten_the_pauses(desk):
+def test_runs_that_call_nobody_do_not_end_an_outage_whose_calls_make_dead_letters(desk):
     def handle(event, ctx):
-        if event.order in "abcde":
-            ctx.once("charge", lambda key: shop.call(ctx.message.id, not_sent=True), result=str)
+        if event.order in "abcdefg":
+            ctx.once("charge", lambda key: shop.call(ctx.message.id), result=str)
 
     shop = Shop(desk, handle, effects=True)
-    shop.deliver(*"abcdevwxyz")
-    shop.wait(2, times=5)
-    assert (desk.rows("state", "outages"), shop.calls) == ([("resuming",)], list("abcde"))
-    assert [one["state"] for one in shop.status()["outages"]] == ["probing"]
-    shop.wait(11)
-    assert (desk.rows("state, probes", "outages"), len(shop.calls), shop.dead()) == ([("open", 2)], TRIP_KEYS + 1, [])
+    shop.deliver(*"abcdefgxyz")
+    shop.wait(30)
+    shop.wait(0.001, times=6)
+    assert (shop.calls, desk.rows("state", "outages")) == (list("abcdeg"), [("open",)])
 
 
 def test_a_listed_error_is_seen_through_not_sent_and_in_a_look_up(desk):
@@ -325,7 +378,6 @@ def test_an_outage_ends_when_nothing_waits_for_it_any_more(desk, removed):
     if removed == "handler":
         desk.declare(lambda event: None, event=Booked)
         shop.restart()
-        assert not shop.config.outages.pausing_lines()
     else:
         shop.wait(30)
         for key in "abcdef":

@@ -1,4 +1,4 @@
-"""Workers share the circuit of a handler, stop fetching during a long outage, and go on by themselves."""
+"""Workers share the circuit of a handler, go on fetching during a long outage, and recover by themselves."""
 
 from __future__ import annotations
 
@@ -10,12 +10,11 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.worker import line_duties
 from tests.waiting import until, until_none_left
 from tests.worker.conftest import TOPIC, Desk
-from tests.worker.looking import assigned, paused
 from tests.worker.working import fast_time, lag, publish, working
 
 
 @fast_time
-def test_all_workers_stop_fetching_and_then_each_message_runs_once(sqlite_store, monkeypatch):
+def test_all_workers_park_what_comes_and_then_each_message_runs_once(sqlite_store, monkeypatch):
     is_down = [True]
     refused = []
 
@@ -25,20 +24,17 @@ def test_all_workers_stop_fetching_and_then_each_message_runs_once(sqlite_store,
             raise Unavailable("stripe")
         desk.note(ctx)
 
-    def have_paused():
-        return all(assigned(worker) == paused(worker) != set() for worker in (one, other))
-
     monkeypatch.setattr(line_duties, "PAUSING_KEYS", 20)
     with closing(Desk(sqlite_store)) as desk, closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 2)
         desk.declare(handler, retry=Retry(attempts=1), concurrency=1)
-        with working(desk, broker) as one, working(desk, broker) as other:
+        with working(desk, broker), working(desk, broker):
             publish(broker, desk, [(str(n), f"k{n % 40}") for n in range(60)])
-            until(have_paused)
+            until(lambda: len(desk.rows("id", "parked")) == 60)
             publish(broker, desk, [(str(n), f"k{n % 40}") for n in range(60, 80)])
             probed = len(refused)
             until(lambda: len(refused) >= probed + 2)
-            assert lag(desk, broker) >= 20
+            until(lambda: lag(desk, broker) == 0)
             is_down[0] = False
             until_none_left(lambda: 80 - len(desk.effects()))
         assert len(refused) < 15

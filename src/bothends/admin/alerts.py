@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from bothends.admin import outages
 from bothends.admin.health import HealthFinding, findings
 from bothends.admin.hooks import Problem, StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
@@ -167,7 +166,7 @@ def _of_consumer(one: ConsumerStatus, settings: Settings) -> Iterator[_Alert]:
             what = f"{amount(cause['count'], 'dead letter')} of a new cause{task}: {cause['error'][:200] or cause['reason']}"
             fix = f"`bothends dead list --consumer {name} --fingerprint {cause['fingerprint']}`"
             yield _Alert(HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *whose), 0, cause["fingerprint"])
-    is_working = one["worker_alive"] and not one["paused"] and not outages.is_tripped(one)
+    is_working = one["worker_alive"] and not one["paused"]
     if is_working and (what := _slow(one["lag"], one["drain_s"], settings)):
         # Without a rate, one long handler may be running: that is too slow only when the limit itself has passed.
         after_s = settings.alert_drain_s if one["drain_s"] is None else settings.alert_after_s

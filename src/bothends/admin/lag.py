@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
-from bothends.admin import bands, outages, queues, troubles
+from bothends.admin import bands, queues, troubles
 from bothends.admin.console import Database
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.status_types import (
@@ -126,8 +126,7 @@ def _add_pace(consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[]
     rate = consumer["processed_per_s"] if consumer["worker_alive"] else 0.0
     if consumer["lag"] is not None:
         consumer["drain_s"] = drain_s(consumer["lag"], 0.0, rate)
-    has_own_findings = consumer["waiting"] or outages.is_tripped(consumer)
-    if rate or consumer["paused"] or consumer["parked_full"] or has_own_findings:
+    if rate or consumer["paused"] or consumer["parked_full"] or consumer["waiting"]:
         return
     starts = troubles.series(consumer["start_ages_s"], patience_s)
     progress_s = math.inf if consumer["progress_age_s"] is None else consumer["progress_age_s"]

@@ -3,46 +3,57 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import itemgetter
 
 from bothends.admin.hooks import Problem
 from bothends.admin.status_types import ConsumerNumbers, OutageStatus
-from bothends.core.circuit import CircuitState
+from bothends.core.circuit import CircuitState, split_circuit_name
 from bothends.core.display import rounded
+from bothends.core.unavailability import last_wait
 from bothends.stores import outage_rows
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["is_tripped", "problems", "read", "sentence"]
+__all__ = ["problems", "read", "sentence"]
 
 _BLIP_S = 60.0
 """Seconds for which a few keys may find a system unavailable before that is a finding."""
-_STATES = {CircuitState.CLOSED: "retrying", CircuitState.OPEN: "probing", CircuitState.RESUMING: "resuming"}
+_STATES = {CircuitState.OPEN: "probing", CircuitState.RESUMING: "resuming", CircuitState.CLOSED: "retrying"}
+"""The worst first."""
+_VALUES_MAX = 5
 
 
 def read(admin: AdminSteps, consumer: int) -> Steps[list[OutageStatus]]:
-    """Returns the handlers of which no run has succeeded since one has found a system unavailable, and those that resume."""
+    """Returns one entry for each handler that has a tripped circuit, has failed since its last success, or has a message that
+    keeps failing beside successes. The entry describes the handler's worst circuit."""
     found = yield from outage_rows.read(admin, consumer)
-    return [
-        {
-            "name": handler,
-            "system": circuit.system,
-            "state": _STATES[CircuitState.OPEN if circuit.awaits_success else circuit.state],
-            "age_s": rounded(max(0.0, found.now_s - circuit.since_s)),
-            "next_try_s": rounded(max(0.0, circuit.next_s - found.now_s)),
-        }
-        for handler, circuit in found.by_handler.items()
-        if circuit.is_tripped or circuit.keys
-    ]
-
-
-def is_tripped(consumer: ConsumerNumbers) -> bool:
-    """Returns whether messages are set aside without a run, so that fetching may have paused."""
-    return any(one["state"] != "retrying" for one in consumer["outages"])
+    waited_s: dict[str, float] = {}
+    for handler, history in (yield from outage_rows.read_failing_messages(admin, consumer, _BLIP_S)) if found.by_name else ():
+        if (wait := last_wait(history)) is not None and wait.waited_s >= _BLIP_S:
+            waited_s[handler] = max(wait.waited_s, waited_s.get(handler, 0.0))
+    outages: dict[str, OutageStatus] = {}
+    ranks = list(_STATES)
+    for name, circuit in sorted(found.by_name.items(), key=lambda one: (ranks.index(one[1].state), one[1].since_s)):
+        handler, value = split_circuit_name(name)
+        if circuit.is_tripped or circuit.keys or handler in waited_s:
+            first: OutageStatus = {
+                "name": handler,
+                "system": circuit.system,
+                "state": _STATES[circuit.state],
+                "age_s": rounded(max(waited_s.get(handler, 0.0), found.now_s - circuit.since_s)),
+                "next_try_s": rounded(max(0.0, circuit.next_s - found.now_s)),
+                "values": [],
+            }
+            values = outages.setdefault(handler, first)["values"]
+            if value is not None and len(values) < _VALUES_MAX:
+                values.append(value)
+    return sorted(outages.values(), key=itemgetter("name"))
 
 
 def sentence(outage: OutageStatus) -> str:
     """Says who waits for what, and since when."""
-    began = f"{outage['name']} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
+    whose = f" (for {', '.join(map(repr, outage['values']))})" if outage["values"] else ""
+    began = f"{outage['name']}{whose} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
     if outage["state"] == "resuming":
         return f"{began}, which answers again; more and more of its messages run"
     if outage["next_try_s"] == 0:
@@ -54,6 +65,6 @@ def problems(consumer: ConsumerNumbers) -> Iterator[Problem]:
     name = consumer["consumer"]
     for one in consumer["outages"]:
         if one["state"] != "retrying" or one["age_s"] >= _BLIP_S:
-            fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits, at no attempt"
+            fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits"
             fix += f". `bothends consumers resume {name}` tries at once" if one["state"] == "probing" else ""
             yield Problem(sentence(one), fix, "system_unavailable", one["age_s"], one["name"])

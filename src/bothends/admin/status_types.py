@@ -140,13 +140,16 @@ class ExclusiveRun(TypedDict):
 
 
 class OutageStatus(TypedDict):
-    """The handler or task `name` waits for another `system`. Its `state` is `retrying`, `probing` or `resuming`."""
+    """The handler or task `name` waits for another `system`. Its `state` is `retrying`, `probing` or `resuming`.
+
+    If it has a circuit for each value of `by`, this describes the worst, and `values` names up to five that are affected."""
 
     name: str
     system: str
     state: str
     age_s: float
     next_try_s: float
+    values: list[str]
 
 
 class ConsumerNumbers(DeadLetterCounts):

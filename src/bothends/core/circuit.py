@@ -1,68 +1,65 @@
-"""Decides, for one handler, whether the system that it calls is down: a circuit breaker that all workers share (ADR 72).
+"""A circuit breaker that all workers share. It saves calls to a system that is down, and never decides about a retry (ADR 72).
 
-    CLOSED ── five keys fail, none succeeds between ──▶ OPEN ── a probe succeeds ──▶ RESUMING ── 2, 4 ... 64 keys ──▶ CLOSED
-                                                         ▲───────────── failures return ─────────────┘
+    CLOSED ── five keys fail, none succeeds between ──▶ OPEN ── a run succeeds ──▶ RESUMING ── 2, 4 ... 64 keys ──▶ CLOSED
+                                                         ▲────────── five keys fail ──────────┘
 
-While it is not closed, messages are *set aside*: parked without a run. A *probe* is the one key that may run while it is open.
-Only failures leave it tripped: if runs show nothing either way, it resumes slowly all the same.
-A *suspect* is a message that fails again after another run has succeeded. That failure neither trips nor reopens the circuit.
-
-No clock tells whether a run began after a failure. Each failure gets a *mark*, the next value of ``serial``. A run reads
-``serial`` before it begins, and its success raises ``proven`` to that value. Times are Unix seconds of the database's clock.
+While a circuit is open, its messages are parked without a run. A *probe* is the one key that may run meanwhile. While it
+resumes, new messages run as usual, and the parked keys are woken in growing steps.
+Times are Unix seconds of the database's clock.
 """
 
 from __future__ import annotations
 
 import enum
+import re
 from typing import NamedTuple
 
 from bothends.core.backoff import Backoff
+from bothends.core.limits import Use
 
 __all__ = [
-    "ANY_CALL",
-    "DOUBTS",
+    "HOLD_S",
+    "IDLE_S",
     "PACE_MAX",
     "RETRY_AFTER_MAX_S",
     "TRIP_KEYS",
-    "Blame",
     "Circuit",
     "CircuitState",
     "FailedCall",
     "after_failure",
-    "after_silent_probe",
     "after_step",
     "after_success",
-    "after_suspect_failure",
-    "is_suspect",
-    "weigh_failure",
+    "circuit_name",
+    "split_circuit_name",
     "with_probe",
 ]
 
 TRIP_KEYS = 5
 """Different keys that must fail, with no success between, before the circuit opens."""
 PACE_MAX = 64
-"""Most keys of one step while resuming. After it the circuit closes."""
+"""Most keys of one step while resuming. After that step the circuit closes."""
 RETRY_AFTER_MAX_S = 3_600.0
-ANY_CALL = "*"
-"""Stands for the name of a ``ctx.once`` if keys have failed in different ones. Such a name may never come again."""
-DOUBTS = 1
-"""Failures as a suspect that cost a message no attempt, since each may be the first sign of another outage."""
-_DOUBTS_IN_COMPANY = 3
-"""The same after the message has failed together with other keys, which makes a flapping system likelier."""
-_SUSPECTS_MAX = 32
-"""Failures since the last success after which nobody is a suspect. This bounds the calls if the system is down again."""
-_SUSPECT_STEPS_MAX = 3
-"""The same while resuming, in steps."""
-_SILENT_PROBES_MAX = 5
-"""Probes in a row that may end without a word on the system before the circuit resumes without proof."""
+HOLD_S = 900.0
+"""Seconds for which a circuit without a value holds back messages that have not been tried. They may be meant for a host
+that works, and probes alone might never reach them among a flood of failing ones."""
+IDLE_S = 60.0
+"""Seconds after which a circuit is deleted if no message waits for it."""
 _PROBE_PAUSES = Backoff(1.0, 20.0)
 _COSTLY_PROBE_PAUSES = Backoff(30.0, 900.0)
 _STEP_S = 1.0
 """Least seconds between two probes, and between two steps while resuming."""
-_SILENT_STEP_S = 10.0
-"""Seconds after which the next step follows although no key of the last one has succeeded, since runs may be slow."""
-_IDLE_S = 60.0
-"""Seconds after which a circuit ends if no message has come back to it."""
+_WITH_VALUE = re.compile(r"(.*?) #([0-9a-f]{32}):(.*)")
+
+
+def circuit_name(handler: str, use: Use | None) -> str:
+    """Returns the name of a handler's circuit, or of its circuit for one value of ``by``."""
+    return handler if use is None else f"{handler} #{use.digest}:{use.label}"
+
+
+def split_circuit_name(name: str) -> tuple[str, str | None]:
+    """Returns the handler, and the value as operators may see it."""
+    found = _WITH_VALUE.fullmatch(name)
+    return (name, None) if found is None else (found[1], found[3] or f"#{found[2][:8]}")
 
 
 class CircuitState(enum.Enum):
@@ -79,166 +76,102 @@ class FailedCall(NamedTuple):
     key: str
     """A digest of the message's key, or of its id if it has none."""
     system: str
-    call: str = ""
-    """The name of the ``ctx.once`` that has failed; empty if none has."""
     retry_after_s: float = 0.0
     is_costly: bool = False
-    """Whether it has left an unknown outcome for a person to resolve. So may each probe, which must then be rare."""
-    last_mark: int = 0
-    """The mark of the message's last failure; zero if this is its first."""
-
-
-class Blame(NamedTuple):
-    """What a failure means for its message."""
-
-    spends_attempt: bool
-    doubts: int
-    """Those that remain for its next failure: see ``DOUBTS``."""
+    """Whether it has left an unknown outcome for a person to resolve. Any further call may do the same."""
 
 
 class Circuit(NamedTuple):
-    """The state of one handler. It exists only from a failure until shortly after the last failed message has come back."""
+    """The state of one circuit. It exists only from a failure until shortly after the last failed message has come back."""
 
-    serial: int
+    held_since_s: float
+    """When it began to hold back the messages that have not been tried: see ``HOLD_S``."""
     since_s: float
     """When the present failures began."""
     next_s: float
-    """When the next probe or step is due. If it is closed: when the last failed message is."""
+    """When the next probe or step is due. If the circuit is closed: when the last failed message is due."""
     state: CircuitState = CircuitState.CLOSED
-    proven: int = 0
     system: str = ""
-    call: str = ""
-    """If not empty, only a run that has got an answer to this ``ctx.once`` is a success."""
+    is_costly: bool = False
+    """Whether the latest failure was costly. Probes are then rare, and only an answered ``ctx.once`` call is a success."""
     keys: tuple[str, ...] = ()
     """The keys that have failed since the last success, up to ``TRIP_KEYS``."""
     probes: int = 0
-    """Probes that have failed in a row. While resuming it is above zero until a run has succeeded."""
+    """Probes that have failed in a row."""
     probe: str = ""
-    """The digest of the key that may run while it is open."""
+    """The digest of the key that may run while the circuit is open."""
     pace: int = 0
-    """The keys of the latest step while resuming. While it is open: the silent probes in a row."""
+    """The number of keys in the latest step while resuming."""
 
     @classmethod
     def new(cls, now_s: float) -> Circuit:
-        """Returns a closed circuit. Its serial is the time in microseconds, and so above the marks of earlier circuits."""
-        return cls(int(now_s * 1_000_000), now_s, now_s)
+        return cls(now_s, now_s, now_s)
 
     @property
-    def mark(self) -> int:
-        """The mark of a failure that has happened before this state was read."""
-        return self.serial + 1
+    def is_open(self) -> bool:
+        return self.state is CircuitState.OPEN
 
     @property
     def is_tripped(self) -> bool:
         return self.state is not CircuitState.CLOSED
 
-    @property
-    def awaits_success(self) -> bool:
-        """Whether it has tripped, and no run has shown since that the system works."""
-        return self.state is CircuitState.OPEN or self.probes > 0
-
     def is_due(self, now_s: float) -> bool:
         """Returns whether a probe or a step may begin. No pause is that long, unless the clock was set back."""
         return not now_s < self.next_s <= now_s + RETRY_AFTER_MAX_S + _STEP_S
 
-    def is_idle(self, now_s: float) -> bool:
-        """Returns whether every message that has failed should have come back by now."""
-        return now_s >= self.next_s + _IDLE_S
+    def holds_untried(self, name: str, now_s: float) -> bool:
+        """Returns whether the circuit ``name`` keeps messages from their first run."""
+        has_value = split_circuit_name(name)[1] is not None
+        return self.is_open and (has_value or self.is_costly or now_s < self.held_since_s + HOLD_S)
 
     def closed(self, now_s: float) -> Circuit:
-        return self._replace(state=CircuitState.CLOSED, serial=self.mark, next_s=now_s, keys=(), probes=0, probe="", pace=0)
+        return self._replace(state=CircuitState.CLOSED, next_s=now_s, probes=0, probe="", pace=0)
 
 
-def is_suspect(seen: Circuit | None, present: Circuit, failed: FailedCall) -> bool:
-    """Returns whether a failure may be the message's own: since its last one, another run has begun and succeeded. ``seen``
-    was read before its run, ``present`` after it."""
-    unproven_max = _SUSPECT_STEPS_MAX if present.is_tripped else _SUSPECTS_MAX
-    return (
-        seen is not None
-        and 0 < failed.last_mark <= seen.proven
-        and seen.call in (failed.call, ANY_CALL)
-        and not (failed.is_costly or present.awaits_success)
-        and present.serial - present.proven <= unproven_max
-    )
-
-
-def weigh_failure(seen: Circuit | None, present: Circuit, failed: FailedCall, doubts: int) -> Blame:
-    """Returns whether a message is to blame for its failure. It is if it is a suspect, no other key has failed since that
-    success, and earlier failures of this kind have removed its ``doubts``."""
-    if is_suspect(seen, present, failed) and present.call == failed.call and not present.keys:
-        return Blame(doubts <= 0, max(doubts - 1, 0))
-    has_company = present.is_tripped or any(key != failed.key for key in present.keys)
-    return Blame(False, _DOUBTS_IN_COMPANY if has_company else doubts)
-
-
-def after_suspect_failure(circuit: Circuit, now_s: float, *, delay_s: float) -> Circuit:
-    """Returns the state after the failed run of a suspect, which says nothing about the system."""
-    if circuit.is_tripped:
+def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, delay_s: float, has_untried: bool) -> Circuit:
+    """Returns the state after a failed run, whose message comes back in ``delay_s`` seconds. ``has_untried`` says whether
+    messages that the circuit has held back earlier still wait for their first run."""
+    was_probe = circuit.is_open and circuit.probe == failed.key
+    if circuit.is_open and not was_probe and (circuit.is_costly or not failed.is_costly):
         return circuit
-    return circuit._replace(serial=circuit.mark, next_s=max(circuit.next_s, now_s + delay_s))
-
-
-def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, was_probe: bool, delay_s: float) -> Circuit:
-    """Returns the state after a failed run, whose message comes back in ``delay_s`` seconds."""
-    if circuit.state is CircuitState.OPEN and not was_probe:  # it began before the circuit opened
-        return circuit
-    keys = circuit.keys if failed.key in circuit.keys else (*circuit.keys, failed.key)[:TRIP_KEYS]
-    names_differ = len(keys) > 1 and "" != failed.call != circuit.call != ""
-    call = ANY_CALL if names_differ else failed.call
     noted = circuit._replace(
-        keys=keys,
+        keys=circuit.keys if failed.key in circuit.keys else (*circuit.keys, failed.key)[:TRIP_KEYS],
         system=failed.system,
-        call=call,
-        proven=circuit.proven if call == circuit.call else 0,
+        is_costly=failed.is_costly,
         since_s=circuit.since_s if circuit.keys or circuit.is_tripped else now_s,
     )
-    if circuit.awaits_success:
-        return _opened(noted, failed, now_s, probes=circuit.probes + 1)
-    if circuit.state is CircuitState.RESUMING:  # one poisoned key among many must not end it
-        return _opened(noted, failed, now_s, probes=0) if len(keys) >= min(circuit.pace, TRIP_KEYS) else noted
-    if len(keys) >= TRIP_KEYS:
-        return _opened(noted, failed, now_s, probes=0)
-    return noted._replace(serial=circuit.mark, next_s=max(circuit.next_s, now_s + delay_s))
-
-
-def _opened(circuit: Circuit, failed: FailedCall, now_s: float, *, probes: int) -> Circuit:
-    pauses = _COSTLY_PROBE_PAUSES if failed.is_costly else _PROBE_PAUSES
-    next_s = now_s + max(pauses.after(probes + 1), failed.retry_after_s)
-    return circuit._replace(
-        state=CircuitState.OPEN, serial=circuit.mark, proven=0, next_s=next_s, probes=probes, probe="", pace=0
+    if not circuit.is_open and len(noted.keys) < TRIP_KEYS:
+        return noted if circuit.is_tripped else noted._replace(next_s=max(circuit.next_s, now_s + delay_s))
+    probes = circuit.probes + 1 if circuit.is_open else 0
+    pause_s = (_COSTLY_PROBE_PAUSES if failed.is_costly else _PROBE_PAUSES).after(probes + 1)
+    return noted._replace(
+        state=CircuitState.OPEN,
+        held_since_s=circuit.held_since_s if circuit.is_open or has_untried else now_s + failed.retry_after_s,
+        next_s=now_s + max(pause_s, failed.retry_after_s),
+        probes=probes,
+        probe="",
+        pace=0,
     )
 
 
-def after_success(circuit: Circuit, seen: Circuit | None, now_s: float) -> Circuit:
-    """Returns the state after a run that shows the system to work. ``seen`` was read before it began."""
-    proven = circuit.proven if seen is None else max(circuit.proven, seen.serial)
-    if circuit.state is not CircuitState.OPEN:
-        return circuit._replace(proven=proven, keys=(), probes=0)
-    if seen is None or seen.state is not CircuitState.OPEN:  # it began before the circuit opened
+def after_success(circuit: Circuit, now_s: float, *, began_open: bool, was_answered: bool) -> Circuit:
+    """Returns the state after a successful run. ``began_open`` says whether the circuit was open when the run began, and
+    ``was_answered`` whether one of its ``ctx.once`` calls got an answer."""
+    if circuit.is_open and not began_open:
         return circuit
-    return circuit._replace(state=CircuitState.RESUMING, proven=proven, next_s=now_s, keys=(), probes=0, probe="", pace=1)
-
-
-def after_silent_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
-    """Returns the state after a message of ``key`` was handled without a word on the system, as an expired request is. Such
-    messages may come faster than probes take them."""
-    if circuit.state is not CircuitState.OPEN or circuit.probe != key:
-        return circuit
-    if circuit.pace + 1 < _SILENT_PROBES_MAX:
-        return circuit._replace(probe="", pace=circuit.pace + 1)
-    return circuit._replace(state=CircuitState.RESUMING, next_s=now_s, probes=max(circuit.probes, 1), probe="", pace=1)
+    if circuit.is_costly and not was_answered:  # the run has called nobody, so the next probe need not wait
+        return circuit._replace(next_s=now_s, probe="") if circuit.is_open and circuit.probe else circuit
+    if not circuit.is_open:
+        return circuit._replace(keys=(), is_costly=False)
+    return circuit._replace(state=CircuitState.RESUMING, next_s=now_s, is_costly=False, keys=(), probes=0, probe="", pace=1)
 
 
 def with_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
-    """Returns an open circuit in which ``key`` may run. If that key proves nothing, the next one follows soon."""
-    return circuit._replace(serial=circuit.mark, probe=key, next_s=now_s + _STEP_S)
+    """Returns an open circuit in which ``key`` may run. If that run ends with another error, the next probe follows soon."""
+    return circuit._replace(probe=key, next_s=now_s + _STEP_S)
 
 
 def after_step(circuit: Circuit, now_s: float) -> Circuit:
-    """Returns a resuming circuit whose ``pace`` keys may run now, a closed one, or the same if no step is due."""
-    if not circuit.is_due(now_s if circuit.proven >= circuit.serial else now_s - _SILENT_STEP_S):
-        return circuit
-    pace = 2 * circuit.pace
-    return (
-        circuit.closed(now_s) if pace > PACE_MAX else circuit._replace(serial=circuit.mark, pace=pace, next_s=now_s + _STEP_S)
-    )
+    """Returns a resuming circuit whose ``pace`` keys may be woken now, or a closed one."""
+    pace = 2 * max(circuit.pace, 1)
+    return circuit.closed(now_s) if pace > PACE_MAX else circuit._replace(pace=pace, next_s=now_s + _STEP_S)

@@ -24,6 +24,7 @@ __all__ = [
     "Limit",
     "Rate",
     "Use",
+    "find_mistake_in_by",
     "limits_of",
     "read_field",
     "text_of_value",
@@ -101,7 +102,7 @@ class Bounds(NamedTuple):
 class Limit:
     """Limits the runs of all handlers that are given a limit of this name, on all workers of one database.
 
-    A message that is over a limit waits at no attempt, and later messages of its key wait behind it.
+    A message that is over a limit waits without using a retry, and later messages of its key wait behind it.
 
     Args:
         name: 1 to 100 letters, digits, ``.``, ``_`` and ``-``.
@@ -124,17 +125,22 @@ class Limit:
 
     def __post_init__(self) -> None:
         name: object = self.name
-        by: object = self.by
         if not isinstance(name, str) or not _NAME.fullmatch(name):
             raise ConfigError(f"{name!r:.120} is no name for a limit; use 1 to 100 letters, digits, '.', '_' and '-'")
         try:
             Bounds(self.rate, self.running).check()
         except ConfigError as error:
             raise ConfigError(f"limit {name}: {error}") from None
-        if not (by is None or callable(by) or (isinstance(by, str) and by.isidentifier())):
-            raise ConfigError(f"limit {name}: by={by!r:.60} is no field's name; give one, or a function of the event")
-        if inspect.iscoroutinefunction(by):
-            raise ConfigError(f"limit {name}: by= is never awaited; give a field's name, or a function that is not `async def`")
+        if (mistake := find_mistake_in_by(self.by)) is not None:
+            raise ConfigError(f"limit {name}: {mistake}")
+
+
+def find_mistake_in_by(by: object) -> str | None:
+    if not (by is None or callable(by) or (isinstance(by, str) and by.isidentifier())):
+        return f"by={by!r:.60} is no field's name; give one, or a function of the event"
+    if inspect.iscoroutinefunction(by):
+        return "by= is never awaited; give a field's name, or a function that is not `async def`"
+    return None
 
 
 class Use(NamedTuple):

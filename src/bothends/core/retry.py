@@ -7,6 +7,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Literal
 
 from bothends.core.backoff import Backoff
+from bothends.core.limits import By, find_mistake_in_by
 from bothends.deprecated.retry_mode import NOT_GIVEN, with_mode
 
 __all__ = ["DELAY_MAX_S", "Retry"]
@@ -33,13 +34,16 @@ class Retry:
         crashes: How often the process may die while it runs this message alone, before the message is dead. None: no limit.
         permanent: Exceptions for which a retry cannot help, besides ``Permanent``.
         transient: Exceptions that are retried although ``permanent`` names a class above them.
-        unavailable: Exceptions that mean that another system is down, besides ``Unavailable``. They cost no attempt. If
+        unavailable: Exceptions that mean that another system is down, besides ``Unavailable``. They use no attempt. If
             ``permanent`` or ``transient`` names a nearer class of the error, that decides.
+        patience_s: Seconds for which a message may find a system unavailable before its failures use attempts.
+        by: A field of the event, or a function of it, that tells which host a message calls, such as ``"tenant_id"``. An outage
+            then holds back only the messages with the same value. The default is the ``by`` of the handler's limit.
         mode: Deprecated, and without effect.
 
     Raises:
-        ValueError: For numbers out of range, and for an entry of ``unavailable`` that is no class of exceptions or is
-            in another list too.
+        ValueError: For numbers out of range, for a wrong ``by``, and for an entry of ``unavailable`` that is no class of
+            exceptions or is in another list too.
     """
 
     attempts: int | None = 5
@@ -52,6 +56,8 @@ class Retry:
     permanent: Sequence[type[Exception]] = ()
     transient: Sequence[type[Exception]] = ()
     unavailable: Sequence[type[Exception]] = ()
+    patience_s: float = 86_400.0
+    by: By | None = None
     mode: Literal["park", "block", "topic"] = field(default=NOT_GIVEN, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -61,6 +67,10 @@ class Retry:
             raise ValueError(f"crashes must be at least 1 (or None: without end), not {self.crashes!r}")
         if not (0 <= self.first_s and 1 <= self.factor and 0 <= self.cap_s <= DELAY_MAX_S):
             raise ValueError(f"first_s >= 0, factor >= 1 and 0 <= cap_s <= {DELAY_MAX_S:.0f} are required")
+        if not self.patience_s >= 0:
+            raise ValueError(f"patience_s is a number of seconds, 0 or more, not {self.patience_s!r}")
+        if (mistake := find_mistake_in_by(self.by)) is not None:
+            raise ValueError(mistake)
         if self.then not in ("pass", "hold"):
             raise ValueError(f"then is 'pass' or 'hold', not {self.then!r}")
         object.__setattr__(self, "permanent", tuple(self.permanent))

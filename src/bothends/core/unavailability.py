@@ -1,56 +1,44 @@
 """Decides whether a handler's error says that another system is unavailable, and what that means for its message.
 
-Such a failure is *excused*: it costs no attempt. The message's history has one entry for all its excused runs in a row.
+Until the patience of its ``Retry`` ends, such a failure is *excused*: it uses no attempt.
+The message's history has one entry for all its excused runs in a row.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
 import msgspec
 
 from bothends.core.backoff import Backoff
-from bothends.core.circuit import DOUBTS, RETRY_AFTER_MAX_S
+from bothends.core.circuit import RETRY_AFTER_MAX_S
 from bothends.core.consuming import Failure, HandlerTimeout, SwallowedError, bounded_delay_s, fingerprint, members_of
 from bothends.core.error_texts import attribute_of, plain, text_of
 from bothends.core.retry import Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, Transient, Unavailable, Undecodable
 
 __all__ = [
-    "PATIENCE_S",
     "REASON",
-    "OnceCalls",
     "Unavailability",
     "Wait",
     "as_outage",
     "find_unavailability",
-    "has_met_outage",
     "is_not_sent",
+    "last_wait",
     "wait_in",
 ]
 
 REASON = "unavailable"
 """The reason of a parked message or a dead letter."""
-PATIENCE_S = 86_400.0
-"""Seconds of excused failures after which a message spends attempts."""
 _DELAYS = Backoff(1.0, 30.0)
+_LATE_DELAY_SHARE, _LATE_DELAY_MAX_S = 0.1, 300.0
 _SYSTEM_MAX = 100
 _NEVER = (Transient, HandlerEndedTransaction, HandlerTimeout, SwallowedError)
 """Errors that have a meaning of their own, whatever ``unavailable=`` names."""
-
-
-@dataclass(slots=True)
-class OnceCalls:
-    """What the ``ctx.once`` calls of one run have shown of other systems."""
-
-    answered: set[str] = field(default_factory=set)
-    """The names of the calls that were made, and have returned or were refused for good."""
-    failed: str = ""
-    """The name of the last one whose call or look-up has raised another error."""
 
 
 class Unavailability(NamedTuple):
@@ -64,18 +52,14 @@ class Wait(msgspec.Struct, frozen=True):
 
     runs: int = 0
     waited_s: float = 0.0
-    mark: int = 0
-    """The mark of the last one: see ``core.circuit``."""
     redrives: int = 0
     """Those of the message. A redrive begins a new wait."""
-    doubts: int = DOUBTS
 
-    def marked(self, mark: int, doubts: int) -> Wait:
-        return Wait(self.runs, self.waited_s, mark, self.redrives, doubts)
-
-    def delay_s(self, jitter: float) -> float:
-        """Returns the seconds until the next run, if this one is excused."""
-        return _DELAYS.after(self.runs, jitter)
+    def delay_s(self, jitter: float, *, is_open: bool) -> float:
+        """Returns the seconds until the next run, if this one is excused. Unless an open circuit limits the calls, the delay
+        grows to a tenth of the wait so far, and at most five minutes."""
+        late_s = 0.0 if is_open else min(_LATE_DELAY_SHARE * self.waited_s, _LATE_DELAY_MAX_S)
+        return max(_DELAYS.after(self.runs), late_s) * (1 - jitter / 4)
 
 
 def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str], str] = str) -> Unavailability | None:
@@ -128,9 +112,10 @@ def _find_last_entry(history: str) -> _Entry | None:
     return next((one for one in reversed(entries) if one.outage is not None), None)
 
 
-def has_met_outage(history: str) -> bool:
-    """Returns whether a run of the message has found a system unavailable."""
-    return _find_last_entry(history) is not None
+def last_wait(history: str) -> Wait | None:
+    """Returns the wait as of the latest run that has found a system unavailable; None if no run has."""
+    last = _find_last_entry(history)
+    return None if last is None else last.outage
 
 
 def wait_in(history: str, *, at: str, redrives: int, untried_max_s: float) -> Wait:
@@ -144,7 +129,7 @@ def wait_in(history: str, *, at: str, redrives: int, untried_max_s: float) -> Wa
     except ValueError:  # a worker has not known the time
         passed_s = 0.0
     waited_s = last.outage.waited_s + min(max(passed_s, 0.0), untried_max_s)
-    return Wait(last.outage.runs + 1, round(waited_s, 3), last.outage.mark, redrives, last.outage.doubts)
+    return Wait(last.outage.runs + 1, round(waited_s, 3), redrives)
 
 
 def as_outage(judged: Failure, error: BaseException, wait: Wait, *, is_excused: bool, delay_s: float) -> Failure:

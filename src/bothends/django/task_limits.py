@@ -1,4 +1,4 @@
-"""Lets a limit's ``by`` name a parameter of a task."""
+"""Lets the ``by`` of a limit or a retry policy name a parameter of a task."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from bothends.core.limits import By, Limit
+from bothends.core.retry import Retry
 from bothends.django.task_calls import TaskCall, signature_of
 from bothends.django.task_interface import Task
 from bothends.message import Message
@@ -32,9 +33,9 @@ def read_argument(call: TaskCall, message: Message, by: By) -> object:
     return {**dict(zip(names, call.args, strict=False)), **call.kwargs}.get(by)
 
 
-def find_unknown_parameters(task: Task[..., Any], limits: Sequence[Limit]) -> Iterator[str]:
+def find_unknown_parameters(task: Task[..., Any], limits: Sequence[Limit], retry: Retry) -> Iterator[str]:
     parameters = signature_of(task.func).parameters
     if all(one.kind is not inspect.Parameter.VAR_KEYWORD for one in parameters.values()):
-        for limit in limits:
-            if isinstance(limit.by, str) and limit.by not in parameters:
-                yield f"the limit {limit.name} has by={limit.by!r}, which is no parameter of {task.module_path}; correct it"
+        for owner, by in {**{f"the limit {limit.name}": limit.by for limit in limits}, "its Retry": retry.by}.items():
+            if isinstance(by, str) and by not in parameters:
+                yield f"{owner} has by={by!r}, which is no parameter of {task.module_path}; correct it"

@@ -107,7 +107,8 @@ class BackendOptions:
             elif found.module_path not in self._named:  # with both names it is being renamed
                 yield f"{self.where}: 'tasks' names {name!r}, whose calls go by the name {found.module_path!r}; write that"
             else:
-                yield from (f"{self.where}: {mistake}" for mistake in find_unknown_parameters(found, self.of(name).limit))
+                own = self.of(name)
+                yield from (f"{self.where}: {mistake}" for mistake in find_unknown_parameters(found, own.limit, own.retry))
         for given in dict.fromkeys(one for options in self.every() for one in options.ignore):
             try:
                 _error_class(given)

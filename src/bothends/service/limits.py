@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import Protocol
 
 from bothends.core.limits import Bounds, Limit
+from bothends.core.retry import Retry
 from bothends.errors import ConfigError
 from bothends.events import has_attribute
 from bothends.service.handlers import Handler
@@ -19,6 +20,7 @@ class Limited(Protocol):
     limits: tuple[Limit, ...]
     handlers: dict[str, Handler]
     at_most_once: bool
+    retry: Retry
 
     @property
     def name(self) -> str: ...
@@ -51,6 +53,11 @@ def pacing_limits(consumer: Limited) -> set[str]:
 
 def check_limits_of_handler(consumer: Limited, handler: Handler) -> None:
     """Raises ConfigError if the handler's messages could not wait, or lack a field."""
+    if isinstance(by := consumer.retry.by, str) and not has_attribute(handler.event, by):
+        raise ConfigError(
+            f"consumer {consumer.name}: Retry(by={by!r}) is no attribute of {handler.event.cls.__qualname__}; correct it, "
+            "or give a function that returns None for such events"
+        )
     for limit in (*consumer.limits, *handler.limits):
         where = f"consumer {consumer.name}, limit {limit.name}"
         if consumer.at_most_once:

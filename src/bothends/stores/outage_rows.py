@@ -1,83 +1,135 @@
-"""Reads and writes the table ``outages``, which has the circuit of each handler whose runs have lately found another system
-unavailable. A row is changed only if it is as it was read, so no lock outlives a statement."""
+"""Reads and writes the table ``outages``, which has the circuits whose runs have lately found another system unavailable.
+
+A row is changed only if it is as it was read, so no lock outlives a statement. Workers of 0.3.0 share the table, so the columns
+keep their names: ``handler`` is the circuit's name, ``serial`` its ``held_since_s`` in microseconds, and ``call`` is not
+empty if it is costly.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from hashlib import sha256
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from bothends.core.circuit import Circuit, CircuitState
+from bothends.core.circuit import IDLE_S, Circuit, CircuitState
+from bothends.stores.common.lines import IN_LINE
 from bothends.stores.dialect import COUNT, SqlTexts
+from bothends.stores.message_names import name_in, of_task
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["Circuits", "delete", "digest_of", "has_due_retry", "is_probe_running", "probe_now", "probe_with", "read", "write"]
+__all__ = [
+    "LINE_PREFIXES",
+    "Circuits",
+    "delete",
+    "digest_of",
+    "probe_now",
+    "probe_with",
+    "read",
+    "read_failing_messages",
+    "read_leased_keys",
+    "read_unused",
+    "write",
+]
 
-_CIRCUITS_MAX = 1_000
+LINE_PREFIXES = ("outage:untried:", "outage:tried:")
+"""With a circuit's name, the lines of its keys that have not been tried, and of those that have failed."""
+_LISTED_MAX = 1_000
+_UNUSED_MAX = 100
+_FAILING_MAX = 50
 _DUE = (
     "select topic, keyed, key, state, lease_until from {s}.blocked_keys where consumer = :consumer and state <> 'held' "
     "and next_at <= {now} order by next_at limit 1000"
 )
 """Keys are leased in this order, so the leased ones are among these."""
-_COLUMNS = ("serial", "since", "next_at", "state", "proven", "system", "call", "keys", "probes", "probe", "pace")
+_COLUMNS = ("serial", "since", "next_at", "state", "system", "call", "keys", "probes", "probe", "pace")
 """In the order of ``Circuit``."""
 _AS_READ = "where consumer = :consumer and handler = :handler and version = :version"
 _OPEN = "where consumer = :consumer and state = 'open'"
+_HAS_NO_LINE = " and ".join(
+    f"(select turn from {{s}}.blocked_keys where {IN_LINE} and line = '{prefix}' || o.handler order by turn limit 1) is null"
+    for prefix in LINE_PREFIXES
+)
 
 
 class Circuits(NamedTuple):
-    """One consumer's circuits and the versions of their rows, by handler."""
+    """Some of a consumer's circuits and the versions of their rows, by name."""
 
-    by_handler: dict[str, Circuit]
+    by_name: dict[str, Circuit]
     versions: dict[str, int]
     now_s: float
     """The database's clock, in Unix seconds."""
 
 
-def read(texts: SqlTexts, consumer: int) -> Steps[Circuits]:
+def read(texts: SqlTexts, consumer: int, names: Collection[str] | None = None, *, most: int = _LISTED_MAX) -> Steps[Circuits]:
+    """Returns the circuits with these names. Without names it returns the ``most`` oldest, the tripped ones first."""
+    if names is None:
+        return _select(texts, consumer, f"order by state = 'closed', since limit {most:d}")
+    return _select(texts, consumer, "and handler {text:names}", names=texts.values(names))
+
+
+def read_unused(texts: SqlTexts, consumer: int) -> Steps[Circuits]:
+    """Returns some circuits for which no key waits, and that are idle or resuming. After a time without workers, an open
+    circuit still has failed messages that are overdue."""
+    return _select(
+        texts,
+        consumer,
+        f"and (next_at < {{unix}} - {IDLE_S} or state = 'resuming' and next_at <= {{unix}}) and {_HAS_NO_LINE} "
+        f"and (state <> 'open' or not exists (select 1 from ({_DUE}) due where due.state = 'retrying')) limit {_UNUSED_MAX}",
+    )
+
+
+def _select(texts: SqlTexts, consumer: int, ending: str, **params: Any) -> Steps[Circuits]:
     found = yield texts.sql(
-        f"select {{unix}}, handler, version, {', '.join(_COLUMNS)} from (select 1 as one) clock "
-        f"left join {{s}}.outages on consumer = :consumer order by handler limit {_CIRCUITS_MAX}",
+        f"select {{unix}}, found.* from (select 1 as one) clock left join (select handler, version, {', '.join(_COLUMNS)} "
+        f"from {{s}}.outages o where consumer = :consumer {ending}) found on true",
         consumer=consumer,
+        **params,
     )
     circuits = Circuits({}, {}, float(found.rows[0][0]))
-    for _, handler, version, serial, since_s, next_s, state, proven, system, call, keys, *rest in found.rows:
-        if handler is not None:
-            circuits.versions[handler] = version
-            circuits.by_handler[handler] = Circuit(
-                serial, since_s, next_s, CircuitState(state), proven, system, call, tuple(keys.split()), *rest
+    for _, name, version, serial, since_s, next_s, state, system, call, keys, *rest in found.rows:
+        if name is not None:
+            circuits.versions[name] = version
+            circuits.by_name[name] = Circuit(
+                serial / 1e6, since_s, next_s, CircuitState(state), system, bool(call), tuple(keys.split()), *rest
             )
     return circuits
 
 
-def write(texts: SqlTexts, consumer: int, handler: str, circuit: Circuit, version: int | None) -> Steps[bool]:
-    """Alone. Stores a circuit if its row still has this ``version``, or with None if it has none. Returns whether it did."""
-    values = dict(zip(_COLUMNS, circuit, strict=True)) | {"state": circuit.state.value, "keys": " ".join(circuit.keys)}
-    if version is None:  # the first version is above those of earlier rows
+def write(texts: SqlTexts, consumer: int, name: str, circuit: Circuit, version: int | None) -> Steps[bool]:
+    """Alone. Stores a circuit if its row still has this ``version``, or with None if it has no row. Returns whether it did."""
+    values = dict(zip(_COLUMNS, circuit, strict=True)) | {
+        "serial": round(circuit.held_since_s * 1e6),
+        "state": circuit.state.value,
+        "call": "*" if circuit.is_costly else "",
+        "keys": " ".join(circuit.keys),
+        "proven": 0,
+    }
+    if version is None:  # the first version is a time, and so above those of earlier rows
         done = yield from texts.insert_new(
-            f"insert into {{s}}.outages (consumer, handler, version, {', '.join(_COLUMNS)}) "
-            f"values (:consumer, :handler, :serial, {', '.join(f':{name}' for name in _COLUMNS)})",
+            f"insert into {{s}}.outages (consumer, handler, version, {', '.join(values)}) "
+            f"values (:consumer, :handler, :serial, {', '.join(f':{column}' for column in values)})",
             unique="consumer, handler",
             returning=COUNT,
             consumer=consumer,
-            handler=handler,
+            handler=name,
             **values,
         )
     else:
-        assignments = ", ".join(f"{name} = :{name}" for name in _COLUMNS)
+        assignments = ", ".join(f"{column} = :{column}" for column in values)
         done = yield texts.sql(
             f"update {{s}}.outages set version = version + 1, {assignments} {_AS_READ}",
             consumer=consumer,
-            handler=handler,
+            handler=name,
             version=version,
             **values,
         )
     return done.count == 1
 
 
-def delete(texts: SqlTexts, consumer: int, handler: str, version: int) -> Steps[None]:
+def delete(texts: SqlTexts, consumer: int, name: str, version: int) -> Steps[None]:
     """Alone. Deletes a circuit, unless it has changed."""
-    yield texts.change(f"delete from {{s}}.outages {_AS_READ}", consumer=consumer, handler=handler, version=version)
+    yield texts.change(f"delete from {{s}}.outages {_AS_READ}", consumer=consumer, handler=name, version=version)
 
 
 def digest_of(key: OrderingKey) -> str:
@@ -85,22 +137,25 @@ def digest_of(key: OrderingKey) -> str:
     return sha256(ascii((key.topic, bool(key.keyed), bytes(key.key))).encode()).hexdigest()[:16]
 
 
-def is_probe_running(texts: SqlTexts, consumer: int, probe: str) -> Steps[bool]:
-    """Returns whether a worker has a lease on the key with this digest. That of a killed worker runs out."""
-    if not probe:
-        return False
+def read_leased_keys(texts: SqlTexts, consumer: int) -> Steps[set[str]]:
+    """Returns the digests of the keys on which a worker has a lease. The lease of a killed worker runs out."""
     found = yield texts.sql(
         f"select topic, keyed, key from ({_DUE}) due where lease_until > {{leaseclock}}",
         consumer=consumer,
         **texts.lease_clock(),
     )
-    return any(digest_of(OrderingKey(*row)) == probe for row in found.rows)
+    return {digest_of(OrderingKey(*row)) for row in found.rows}
 
 
-def has_due_retry(texts: SqlTexts, consumer: int) -> Steps[bool]:
-    """Returns whether a failed message should have run again by now, as after a time without workers."""
-    found = yield texts.sql(f"select 1 from ({_DUE}) due where state = 'retrying' limit 1", consumer=consumer)
-    return bool(found.rows)
+def read_failing_messages(texts: SqlTexts, consumer: int, older_s: float) -> Steps[list[tuple[str, str]]]:
+    """Returns the name and history of some messages that wait for another try at an unavailable system."""
+    found = yield texts.sql(
+        f"select type, {of_task('headers')}, history from {{s}}.parked where consumer = :consumer and reason <> 'waiting' "
+        f"and reason = 'unavailable' and parked_at < {{ago:older_s}} limit {_FAILING_MAX}",
+        consumer=consumer,
+        older_s=older_s,
+    )
+    return [(name_in(type, headers), history) for type, headers, history in found.rows]
 
 
 def probe_now(texts: SqlTexts, consumer: int) -> Steps[bool]:
@@ -112,7 +167,5 @@ def probe_now(texts: SqlTexts, consumer: int) -> Steps[bool]:
 def probe_with(texts: SqlTexts, consumer: int, key: OrderingKey) -> Steps[None]:
     """Inside. Lets this key run although a circuit is open."""
     yield texts.change(
-        f"update {{s}}.outages set version = version + 1, serial = serial + 1, probe = :probe {_OPEN}",
-        consumer=consumer,
-        probe=digest_of(key),
+        f"update {{s}}.outages set version = version + 1, probe = :probe {_OPEN}", consumer=consumer, probe=digest_of(key)
     )

@@ -65,7 +65,11 @@ def clock_forward(store: Store, seconds: float) -> Steps[None]:
     for name, columns in _TIMES:
         yield from earlier(store, name, columns, seconds)
     yield store.admin.change("update {s}.inbox set expires = expires - :by where expires is not null", by=float(seconds))
-    yield store.admin.change("update {s}.outages set since = since - :by, next_at = next_at - :by", by=float(seconds))
+    yield store.admin.change(
+        "update {s}.outages set since = since - :by, next_at = next_at - :by, serial = serial - :micros",
+        by=float(seconds),
+        micros=round(seconds * 1e6),
+    )
     yield store.admin.change(
         "update {s}.sagas set started = started - :by, fire_at = fire_at - :by, alarm_at = alarm_at - :by, "
         "closed = closed - :by",

@@ -52,7 +52,7 @@ _NAMELESS: Name = ("", "")
 _FAILED_OVER = "the database has failed over or was restarted"
 _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
 
-Pause = Literal["operator", "full", "lines", "stopping"]
+Pause = Literal["operator", "full", "stopping"]
 """Why no new records are taken in: an operator has paused the consumer, the limit of parked messages is reached, or the
 worker is stopping."""
 
@@ -136,6 +136,7 @@ class InFlight:
         self._owned: dict[Partition, int] = {}
         self._paused: set[Partition] = set()
         self._pauses: set[Pause] = set()
+        self._paused_topics: Container[str] = ()
         self._stuck_reason: Stall | None = None
         self._abandoned_sessions: list[Session] = []
         self._markers_to_void: list[int] = []
@@ -208,6 +209,10 @@ class InFlight:
         else:
             self._pauses.discard(why)
 
+    def pause_topics(self, topics: Container[str]) -> None:
+        """Stops taking in records of these topics, since they would only wait for a limit."""
+        self._paused_topics = topics
+
     def set_stuck(self, why: Stall | None) -> None:
         """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
         self._stuck_reason = why
@@ -222,12 +227,13 @@ class InFlight:
 
     def choose_partitions_to_pause_and_resume(self) -> tuple[list[Partition], list[Partition]]:
         """Returns the partitions to pause, because their records pile up or none are taken in, and those to resume."""
-        closed = bool(self._pauses or self._stuck_reason)
+        all_closed = bool(self._pauses or self._stuck_reason)
         owned = self._owned
         paused = self._paused
         pause = []
         resume = []
         for partition in owned:
+            closed = all_closed or partition.topic in self._paused_topics
             fill = self._fetched.fill_ratio(partition, len(owned))
             if partition not in paused:
                 if fill >= 1 or closed:

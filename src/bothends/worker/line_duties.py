@@ -7,6 +7,7 @@ import time
 
 from bothends.core.capacity import Room
 from bothends.handling.transactions.line_waker import LineWaker
+from bothends.stores.common.lines import band_of_turn
 from bothends.stores.steps import Steps
 from bothends.worker.shared_state import SharedState
 
@@ -68,16 +69,15 @@ class LineDuties:
         return keys > 0
 
     def limit_fetching(self) -> Steps[None]:
-        """Alone. Pauses the partitions while lines are long that no message would pass, and sets ``is_full``."""
+        """Alone. Pauses the topics whose messages would only join a long line, and sets ``is_full``."""
         config = self._shared.config
         inbox = config.store.inbox
         if (self._has_lines or self._is_crowded) and time.monotonic() >= self._count_at:
-            lines = [line for gate in config.gates for line in gate.pausing_lines()]
-            keys = (yield from inbox.count_in_lines(config.number, lines, PAUSING_KEYS)) if lines else 0
-            self._is_crowded = keys >= PAUSING_KEYS
+            paused = yield from self._find_crowded_topics()
+            self._is_crowded = bool(paused)
             self._count_at = time.monotonic() + _COUNT_S
             with self._shared.in_flight_lock as in_flight:
-                in_flight.pause("lines", self._is_crowded)
+                in_flight.pause_topics(paused)
         began = time.monotonic()
         if (self._has_lines or self.is_full) and began >= self._measure_at:
             messages, size = yield from inbox.measure_waiting(config.number, self._room.messages)
@@ -85,3 +85,13 @@ class LineDuties:
             lasts_s = min((self._room.messages - messages) / _FASTEST.messages, (self._room.bytes - size) / _FASTEST.bytes)
             ended = time.monotonic()
             self._measure_at = ended + max(_COUNT_S, lasts_s, _MEASURE_SHARE * (ended - began))
+
+    def _find_crowded_topics(self) -> Steps[set[str]]:
+        """Returns the topics whose next message would have ``PAUSING_KEYS`` keys ahead of it. A higher band goes on."""
+        config = self._shared.config
+        bands = config.consumer.bands
+        crowded: set[str] = set()
+        for line in (line for gate in config.gates for line in gate.pausing_lines()):
+            if (turn := (yield from config.store.inbox.find_turn(config.number, line, PAUSING_KEYS))) is not None:
+                crowded |= set(config.consumer.topics).difference(bands[: band_of_turn(bands, turn)])
+        return crowded

@@ -29,7 +29,8 @@ def ask_as_a_worker(store):
         assert run(inbox.first_turns(1, ["long", "none"]), connection).keys() == {"long"}
         for steps in (
             inbox.wake_lines(1, {"long": 5, "short7": 5}),
-            inbox.count_in_lines(1, ["long"], 100),
+            inbox.wake_lines(1, {"long": 5}, from_end=True),
+            inbox.find_turn(1, "long", 100),
             inbox.prolong_sleep(1),
             inbox.measure(1, 100_000),
             store.hosts.look([1]),

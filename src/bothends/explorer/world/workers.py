@@ -185,7 +185,7 @@ class ExploredIntake:
             lease_s=lease_s,
             now=clock.now,
             random=lambda: 0.0,
-            outages=OutageGate(patience_s=_OUTAGE_PATIENCE_S, sets_aside=False),
+            outages=OutageGate(patience_max_s=_OUTAGE_PATIENCE_S, sets_aside=False),
         )
         self.ask(store.inbox.wake_schema(self.plan.number))
         self.plan.suspects.load(self.ask(self.plan.open_runs()))

@@ -21,7 +21,7 @@ from bothends.codecs import erased
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.core.effect_states import EffectMove, EffectState, next_move, pause_s
-from bothends.core.unavailability import OnceCalls, is_not_sent
+from bothends.core.unavailability import is_not_sent
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
 from bothends.events import NotDone
 from bothends.handling.transactions.commands import Pause
@@ -91,7 +91,8 @@ class Effects:
     key_digest: bytes | None = None
     """Ties the calls to the message's key, for ``bothends erase``."""
     _repeated_names: set[str] = field(default_factory=set)
-    calls: OnceCalls = field(default_factory=OnceCalls)
+    calls: set[str] = field(default_factory=set)
+    """The names of the calls that this run has made, and that have returned or were refused for good."""
     _used_names: set[str] = field(default_factory=set)
     _running_names: set[str] = field(default_factory=set)
 
@@ -211,7 +212,6 @@ class Effects:
             with self.calling(effect):
                 return (yield partial(ask, key))
         except Exception as error:
-            self.calls.failed = effect.name
             yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
             raise
 
@@ -222,14 +222,13 @@ class Effects:
         try:
             value = yield partial(call, key)
             returned = True
-            self.calls.answered.add(effect.name)
+            self.calls.add(effect.name)
             stored = _encode_result(codec, value, effect.name)
         except Permanent as error:
-            self.calls.answered.add(effect.name)
+            self.calls.add(effect.name)
             yield from self._record_call_failed(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
             raise
         except Exception as error:
-            self.calls.failed = effect.name
             if is_not_sent(error):
                 yield from self._record_call_failed(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
                 raise

@@ -24,7 +24,6 @@ from bothends.core.message_names import cause_of_task, task_of
 from bothends.core.on_dead import OnDeadReport
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import Outcome
-from bothends.core.unavailability import OnceCalls
 from bothends.errors import Undecodable
 from bothends.events import queue_of
 from bothends.message import Message, Record
@@ -65,7 +64,7 @@ class DecodeResult(enum.Enum):
 
 
 class Waiting(NamedTuple):
-    """Says that a message is to be parked at no attempt, with its key in this line."""
+    """Says that a message is to be parked without using a retry, with its key in this line."""
 
     line: str
     error: str = ""
@@ -126,10 +125,12 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether a timeout was not charged to it, because the database may have caused it. The next one is."""
     unknown: dict[str, OutcomeUnknown] | None = None
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
-    calls: OnceCalls | None = None
-    """What the ``ctx.once`` calls of its latest run have shown of other systems."""
+    calls: set[str] | None = None
+    """The ``ctx.once`` calls of its latest run that got an answer."""
+    circuit_name: str | None = None
+    """The name of its circuit, once that is needed."""
     circuit: Circuit | None = None
-    """Its handler's circuit, as it was before its latest run."""
+    """That circuit, as it was before its latest run."""
     sequence: tuple[Entity, int] | None = None
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES

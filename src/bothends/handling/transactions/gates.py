@@ -1,4 +1,4 @@
-"""Decides before a transaction, and outside of it, which messages may run now and which wait at no attempt.
+"""Decides before a transaction, and outside of it, which messages may run now and which wait without using a retry.
 
 A *gate* is one reason for waiting, such as a limit. It sets ``Delivery.waiting``, and the transaction then parks the message
 and puts its key into a line (``stores/common/lines.py``). Gates are the only authority: a key that is woken asks again, and so
@@ -28,6 +28,8 @@ class LineRoom(NamedTuple):
 
     keys: int
     again_s: float
+    newest: int = 0
+    """How many of its last keys should be due too."""
 
 
 class TooLate(Exception):

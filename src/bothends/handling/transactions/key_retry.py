@@ -325,7 +325,8 @@ class KeyRetry(HandlerTransaction):
         if settled.postponed is not None:
             yield from self.inbox.postpone(number, settled.postponed)
         if settled.waiting is not None:
-            yield from self.inbox.return_to_line(number, self.lease, settled.waiting.line, last=settled.waiting.last)
+            line, _, last = settled.waiting
+            yield from self.inbox.return_to_line(number, self.lease, line, last=last, bands=self.config.consumer.bands)
         elif settled.state is not None:
             yield from self.inbox.reset(number, self.lease, state=settled.state.value, delay_s=settled.delay_s)
         elif len(settled.removed) >= len(self._unsettled):

@@ -21,6 +21,7 @@ from bothends.handling.transactions.limit_counters import POLL_S, LimitCounters,
 from bothends.handling.transactions.limit_uses import cut_before, find_uses, separate_known_outcomes
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
+from bothends.stores.common.lines import turn_of
 from bothends.stores.steps import Steps
 
 __all__ = ["LimitGate", "limit_gates"]
@@ -72,9 +73,11 @@ class LimitGate(Gate):
         self._long_lines -= lines - turns.keys()
         for delivery in limited if turns else ():
             position = None if delivery.stored is None else delivery.stored.position
+            own_turn = turn_of(self._consumer.bands, delivery.queue.topic, position)
             for use in find_uses(self._consumer, delivery):
                 turn = turns.get(use.line)
-                if turn is not None and (position is None or (turn.asleep is not None and turn.asleep < position)):
+                ahead = None if turn is None else turn.first if position is None else turn.asleep
+                if ahead is not None and ahead < own_turn:
                     self._send_to_line(delivery, use)
                     break
         new = [one for one in limited if one.waiting is None and one.stored is None and one.queue.keyed]

@@ -1,19 +1,24 @@
-"""Finds the limits of a message, and the messages that need no slot since their handlers will not be called."""
+"""Finds the limits and the circuit of a message, and the messages that need no slot since their handlers will not be called."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import takewhile
 
-from bothends.core.error_texts import quote_error
-from bothends.core.limits import Limit, Use, text_of_value
+from bothends.codecs.casts import event_of
+from bothends.core.error_texts import describe_error, quote_error
+from bothends.core.limits import By, Use, text_of_value
 from bothends.errors import Undecodable
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting
 from bothends.service import Consumer
 from bothends.stores.steps import Steps
+from bothends.telemetry import logs
 
-__all__ = ["cut_before", "find_uses", "separate_known_outcomes"]
+__all__ = ["cut_before", "find_circuit_use", "find_uses", "separate_known_outcomes"]
+
+_NO_VALUE = Use.of_value("", text_of_value(None), is_secret=False)
+_log = logs.get("worker")
 
 
 def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
@@ -23,7 +28,9 @@ def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
         assert delivery.handler is not None
         limits = {one.name: one for one in (*consumer.limits, *delivery.handler.limits)}.values()
         try:
-            delivery.uses = sorted((_use_of(limit, delivery) for limit in limits), key=lambda use: not use.digest)
+            delivery.uses = sorted(
+                (_use_of(limit.name, limit.by, delivery, delivery.event) for limit in limits), key=lambda use: not use.digest
+            )
         except Undecodable as error:
             delivery.decoded = DecodeResult.BROKEN
             delivery.problem = error
@@ -31,18 +38,42 @@ def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
     return delivery.uses
 
 
-def _use_of(limit: Limit, delivery: Delivery) -> Use:
-    if limit.by is None:
-        return Use(limit.name)
+def find_circuit_use(consumer: Consumer, delivery: Delivery) -> Use | None:
+    """Returns the value that selects the message's circuit: that of ``Retry(by=...)``, or else that of its first limit with
+    a ``by``, the handler's before the consumer's. Without a value it uses the circuit of its handler."""
+    handler = delivery.handler
+    assert handler is not None
+    assert delivery.message is not None
+    declared = ((handler.retry or consumer.retry).by, *(limit.by for limit in (*handler.limits, *consumer.limits)))
+    if (by := next((one for one in declared if one is not None), None)) is None:
+        return None
+    try:
+        event = event_of(delivery.message, handler.event) if delivery.begun else delivery.event  # a run may have changed it
+        use = _use_of("Retry", by, delivery, event)
+    except Undecodable as error:  # a circuit only saves calls, so this must not kill the message
+        _log.warning(
+            "circuit_value_unreadable",
+            consumer=consumer.name,
+            error=describe_error(error.__cause__ or error, delivery.hide),
+            effect="the message shares the circuit of its handler",
+            do="correct the function in by=",
+        )
+        return None
+    return None if use.digest == _NO_VALUE.digest else use
+
+
+def _use_of(limit: str, by: By | None, delivery: Delivery, event: object) -> Use:
+    if by is None:
+        return Use(limit)
     assert delivery.handler is not None
     assert delivery.message is not None
     try:
-        text = text_of_value(delivery.handler.read_value(delivery.event, delivery.message, limit.by))
+        text = text_of_value(delivery.handler.read_value(event, delivery.message, by))
     except Exception as error:  # it may be a function of the application
-        raise Undecodable(f"by= of the limit {limit.name} has failed: {quote_error(error)}", reason="schema") from error
+        raise Undecodable(f"by= of the limit {limit} has failed: {quote_error(error)}", reason="schema") from error
     redactor = delivery.redactor
-    is_secret = bool(redactor) and (not isinstance(limit.by, str) or redactor.text(text, [limit.by]) != text)
-    return Use.of_value(limit.name, text, is_secret=is_secret)
+    is_secret = bool(redactor) and (not isinstance(by, str) or redactor.text(text, [by]) != text)
+    return Use.of_value(limit, text, is_secret=is_secret)
 
 
 def separate_known_outcomes(config: ConsumerView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:

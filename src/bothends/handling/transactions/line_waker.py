@@ -58,4 +58,6 @@ class LineWaker:
         rooms |= dict.fromkeys(lines, _WITHOUT_GATE)
         counts = {line: min(room.keys, WOKEN_MAX) for line, room in rooms.items() if room.keys > 0}
         woken = (yield from inbox.wake_lines(config.number, counts)) if counts else []
+        if newest := {line: room.newest for line, room in rooms.items() if room.newest > 0}:
+            woken += yield from inbox.wake_lines(config.number, newest, from_end=True)
         return Woken(len(woken), min((room.again_s for room in rooms.values()), default=None))

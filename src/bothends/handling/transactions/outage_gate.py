@@ -1,30 +1,34 @@
-"""Sets messages aside while the system that their handler calls is down, and tells the handler's circuit how runs have ended.
+"""Parks messages while the system that their handler calls is down, and tells their circuit how runs have ended.
 
-``core/circuit.py`` and ``core/unavailability.py`` decide. Each circuit has two lines: one for keys that were not tried yet,
-from which probes are taken first, and one for those that have failed.
+``core/circuit.py`` and ``core/unavailability.py`` have the rules. Each circuit has two lines: one for keys that have not been
+tried, from which probes are taken first, and one for keys that have failed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+import math
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from bothends.core import circuit as rules
-from bothends.core.circuit import Circuit, CircuitState, FailedCall
+from bothends.core.circuit import Circuit, CircuitState, FailedCall, circuit_name, split_circuit_name
 from bothends.core.consuming import Failure, describe_error
-from bothends.core.message_names import TASK_TYPE, message_name
+from bothends.core.message_names import message_name
 from bothends.core.retry import Retry
 from bothends.core.states import KeyState, Outcome
-from bothends.core.unavailability import PATIENCE_S, Wait, as_outage, find_unavailability, has_met_outage, wait_in
+from bothends.core.unavailability import Wait, as_outage, find_unavailability, last_wait, wait_in
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.commands import Commands
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery, Waiting
 from bothends.handling.transactions.gates import Gate, LineRoom
-from bothends.handling.transactions.replies import EXPIRED
+from bothends.handling.transactions.limit_uses import find_circuit_use
+from bothends.handling.transactions.skipped_runs import needs_run
+from bothends.service import Consumer
 from bothends.stores import outage_rows
-from bothends.stores.outage_rows import Circuits
+from bothends.stores.outage_rows import Circuits, digest_of
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
@@ -33,9 +37,10 @@ __all__ = ["OutageFailure", "OutageGate"]
 T = TypeVar("T")
 
 _TRIES_MAX = 20
-"""Tries to change a circuit that others change meanwhile. They then tell it much the same."""
-_LOOK_AGAIN_S = 0.5
-_ALL = LineRoom(1_000, 0.05)
+"""Tries to change a circuit that other workers change at the same time. Their news is then much the same."""
+_SOON_S, _LATER_S = 0.05, 0.5
+_ALL = LineRoom(1_000, _SOON_S)
+_REMEMBERED_MAX = 10_000
 _log = logs.get("worker")
 
 
@@ -52,76 +57,64 @@ class OutageFailure(NamedTuple):
         return as_outage(judged, error, self.wait, is_excused=self.is_excused, delay_s=self.delay_s)
 
 
-class _Change(NamedTuple):
-    before: Circuit
-    after: Circuit
-
-
 class OutageGate(Gate):
-    """Sends nothing until a run finds a system unavailable, or ``refresh`` finds that another worker's has."""
+    """Sends no statement while the consumer has no circuit. Threads share its fields without a lock, since a lost update only
+    costs calls."""
 
     prefix = "outage:"
 
     def __init__(
-        self, *, patience_s: float = PATIENCE_S, untried_max_s: float = rules.RETRY_AFTER_MAX_S, sets_aside: bool = True
+        self, *, patience_max_s: float = math.inf, untried_max_s: float = rules.RETRY_AFTER_MAX_S, sets_aside: bool = True
     ) -> None:
         """The arguments are for simulations, in which no worker is ever away, or a script says what runs."""
         self._sets_aside = sets_aside
-        self._patience_s = patience_s
+        self._patience_max_s = patience_max_s
         self._untried_max_s = untried_max_s
-        self.circuits: Mapping[str, Circuit] = {}
-        """By handler, as they were last read. Any thread may replace the mapping, and none changes it."""
-        self._pausing_lines: list[str] = []
+        self._has_circuits = False
+        self._open_names: set[str] = set()
+        """The circuits that were open when they were last read."""
+        self._consumer: Consumer  # set in ``_read``
 
     @property
     def is_tripped(self) -> bool:
-        return any(circuit.is_tripped for circuit in self.circuits.values())
+        return bool(self._open_names)
 
     # Before a transaction
 
     def is_active(self) -> bool:
-        return bool(self.circuits)
+        return self._has_circuits
 
     def expects_wait(self, delivery: Delivery) -> bool:
-        circuit = self.circuits.get(message_name(delivery.message))
-        return circuit is not None and circuit.is_tripped
+        return bool(self._open_names) and _name_circuit(self._consumer, delivery) in self._open_names
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        if deliveries[0].stored is not None or any(map(self.expects_wait, deliveries)):
-            yield from self._read_circuits(config)
-        for delivery in deliveries:
-            handler = message_name(delivery.message)
-            circuit = delivery.circuit = self.circuits.get(handler)
-            delivery.calls = None
-            if circuit is None or not circuit.is_tripped or delivery.handler is EXPIRED or not self._sets_aside:
+        names = [_name_circuit(config.consumer, delivery) for delivery in deliveries]
+        found = yield from self._read(config, set(names))
+        for name, delivery in zip(names, deliveries, strict=True):
+            circuit = delivery.circuit = found.by_name.get(name)
+            if circuit is None or not (self._sets_aside and delivery.is_runnable and _is_held(name, found, delivery)):
                 continue
-            if delivery.stored is None or not (yield from self._may_pass(config, delivery, circuit, deliveries[0])):
-                is_tried = has_met_outage(delivery.history)
+            if not (delivery is deliveries[0] and (yield from _may_probe(config, circuit, delivery, found.now_s))):
+                is_tried = last_wait(delivery.history) is not None
                 delivery.waiting = Waiting(
-                    self._lines_of(handler)[is_tried],
+                    _lines_of(name)[is_tried],
                     "" if is_tried else f"waits for {circuit.system}, which is unavailable",
                     last=is_tried and not _was_woken(delivery),
                 )
 
-    def _may_pass(self, config: ConsumerView, delivery: Delivery, circuit: Circuit, first: Delivery) -> Steps[bool]:
-        """Returns whether a parked message may run although its circuit has tripped. It may become the probe."""
-        if circuit.state is CircuitState.RESUMING:
-            return True
-        if delivery is not first:
-            return False
-        name = outage_rows.digest_of(delivery.queue)
-        if circuit.probe == name:
-            return True
-        if not _was_woken(delivery) or (
-            yield from outage_rows.is_probe_running(config.store.admin, config.number, circuit.probe)
-        ):
-            return False
-
-        def claim(present: Circuit, now_s: float) -> Circuit:
-            return rules.with_probe(present, name, now_s) if present == circuit and present.is_due(now_s) else present
-
-        delivery.circuit = (yield from self._change_circuit(config, message_name(delivery.message), claim)).after
-        return delivery.circuit.probe == name
+    def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+        """Makes a key the probe. That happens only after limits have let it pass, so a key over its limit delays no probe."""
+        head = part[0]
+        seen = head.circuit
+        if seen is None or not (seen.is_open and self._sets_aside and needs_run(head)) or seen.probe == digest_of(head.queue):
+            return part
+        name = _name_circuit(config.consumer, head)
+        found = yield from self._read(config, [name])
+        if not _is_held(name, found, head):
+            return part
+        claimed = rules.with_probe(seen, digest_of(head.queue), found.now_s)
+        is_probe = found.by_name[name] == seen and (yield from self._write(config, found, name, claimed))
+        return part if is_probe else ()
 
     # After a transaction
 
@@ -132,156 +125,143 @@ class OutageGate(Gate):
             return None
         redrives = 0 if delivery.stored is None else delivery.stored.redrives
         wait = wait_in(delivery.history, at=config.now(), redrives=redrives, untried_max_s=self._untried_max_s)
-        failed = FailedCall(
-            key=outage_rows.digest_of(delivery.ordering_key),
-            system=found.system,
-            call="" if delivery.calls is None else delivery.calls.failed,
-            retry_after_s=found.retry_after_s,
-            is_costly=bool(delivery.unknown),
-            last_mark=wait.mark,
-        )
-        delivery.calls = None
+        is_excused = wait.waited_s < min(retry.patience_s, self._patience_max_s)
         jitter = config.random()
-        excused_delay_s = max(wait.delay_s(jitter), found.retry_after_s)
-        charged_delay_s = max(retry.delay_s(delivery.attempts + 1, jitter), found.retry_after_s)
-        seen = delivery.circuit
+        is_open = delivery.circuit is not None and delivery.circuit.is_open
+        delay_s = wait.delay_s(jitter, is_open=is_open) if is_excused else retry.delay_s(delivery.attempts + 1, jitter)
+        delay_s = max(delay_s, found.retry_after_s)
+        failed = FailedCall(digest_of(delivery.queue), found.system, found.retry_after_s, is_costly=bool(delivery.unknown))
+        yield from _as_bookkeeping(self._store_failure(config, _name_circuit(config.consumer, delivery), failed, delay_s))
+        return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
-        def is_excused(present: Circuit) -> bool:
-            blame = rules.weigh_failure(seen, present, failed, wait.doubts)
-            return wait.waited_s < self._patience_s and not blame.spends_attempt
-
-        def fail(present: Circuit, now_s: float) -> Circuit:
-            was_probe = seen is not None and seen.state is CircuitState.OPEN
-            delay_s = excused_delay_s if is_excused(present) else charged_delay_s
-            if rules.is_suspect(seen, present, failed):
-                return rules.after_suspect_failure(present, now_s, delay_s=delay_s)
-            return rules.after_failure(present, failed, now_s, was_probe=was_probe, delay_s=delay_s)
-
-        before = (yield from _as_bookkeeping(self._change_circuit(config, message_name(delivery.message), fail))).before
-        return OutageFailure(
-            replace(retry, permanent=()),
-            wait.marked(before.mark, rules.weigh_failure(seen, before, failed, wait.doubts).doubts),
-            is_excused(before),
-            excused_delay_s if is_excused(before) else charged_delay_s,
+    def _store_failure(self, config: ConsumerView, name: str, failed: FailedCall, delay_s: float) -> Steps[None]:
+        has_untried = bool((yield from config.store.inbox.first_turns(config.number, _lines_of(name)[:1])))
+        yield from self._change(
+            config, name, lambda one, now_s: rules.after_failure(one, failed, now_s, delay_s=delay_s, has_untried=has_untried)
         )
 
     def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
-        """Alone. Tells each circuit if a run of this transaction has shown its system to work, and that is news."""
-        for delivery in part:
-            handler = message_name(delivery.message)
-            circuit = self.circuits.get(handler)
-            if circuit is not None and _shows_that_system_works(delivery, circuit):
-                yield from _as_bookkeeping(self._note_success(config, handler, circuit, delivery.circuit))
-            elif circuit is not None and circuit.probe and delivery.outcome not in (None, Outcome.PARKED, Outcome.DEAD):
-                yield from _as_bookkeeping(self._note_silent_run(config, handler, circuit, delivery))
-            delivery.calls = None
-
-    def _note_success(self, config: ConsumerView, handler: str, known: Circuit, seen: Circuit | None) -> Steps[None]:
-        def succeed(present: Circuit, now_s: float) -> Circuit:
-            return rules.after_success(present, seen, now_s) if present.call == known.call else present
-
-        if succeed(known, known.next_s) != known:
-            yield from self._change_circuit(config, handler, succeed)
-
-    def _note_silent_run(self, config: ConsumerView, handler: str, known: Circuit, delivery: Delivery) -> Steps[None]:
-        key = outage_rows.digest_of(delivery.queue)
-        if known.probe == key:
-            yield from self._change_circuit(
-                config, handler, lambda present, now_s: rules.after_silent_probe(present, key, now_s)
-            )
+        """Alone. Tells each circuit that has counted failures if a run of this transaction has succeeded."""
+        successes = {
+            _name_circuit(config.consumer, one): (one.circuit, bool(one.calls))
+            for one in part
+            if one.circuit is not None and one.outcome is Outcome.PROCESSED
+        }
+        for name, (seen, was_answered) in successes.items():
+            if seen.keys or seen.is_open:
+                succeed = partial(rules.after_success, began_open=seen.is_open, was_answered=was_answered)
+                yield from _as_bookkeeping(self._change(config, name, succeed))
 
     # Regular work
 
     def refresh(self, config: ConsumerView) -> Steps[None]:
-        """Alone. Reads the circuits. Closes those for which nothing waits, and deletes them some time later."""
-        found = yield from self._read_circuits(config)
-        ending = {
-            handler: circuit
-            for handler, circuit in found.by_handler.items()
-            if circuit.is_idle(found.now_s) or (circuit.state is CircuitState.RESUMING and circuit.is_due(found.now_s))
-        }
-        if not ending or (yield from outage_rows.has_due_retry(config.store.admin, config.number)):
-            return
-        lines = yield from config.store.inbox.first_turns(
-            config.number, [one for name in ending for one in self._lines_of(name)]
-        )
-        for handler, circuit in ending.items():
-            if not lines.keys().isdisjoint(self._lines_of(handler)):
-                continue
-            if not circuit.is_tripped:
-                yield from outage_rows.delete(config.store.admin, config.number, handler, found.versions[handler])
-            elif not (yield from outage_rows.is_probe_running(config.store.admin, config.number, circuit.probe)):
-                yield from self._write_circuit(config, found, handler, circuit.closed(found.now_s))
+        """Alone. Closes the circuits for which nothing waits, and deletes them some time later."""
+        found = yield from outage_rows.read_unused(config.store.admin, config.number)
+        for name, circuit in found.by_name.items():
+            if circuit.is_tripped:
+                yield from self._write(config, found, name, circuit.closed(found.now_s)._replace(keys=()))
+            else:
+                yield from outage_rows.delete(config.store.admin, config.number, name, found.versions[name])
+        self._has_circuits = bool((yield from outage_rows.read(config.store.admin, config.number, most=1)).by_name)
+        if not self._has_circuits:
+            self._open_names.clear()
 
     def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
-        found = yield from self._read_circuits(config)
+        found = yield from self._read(config, {line.split(":", 2)[-1] for line in lines})
+        has_probes = any(circuit.probe and circuit.is_due(found.now_s) for circuit in found.by_name.values())
+        leased = (yield from outage_rows.read_leased_keys(config.store.admin, config.number)) if has_probes else set()
         rooms = dict.fromkeys(lines, _ALL)
-        for handler, circuit in found.by_handler.items():
-            if circuit.is_tripped and (own := [line for line in self._lines_of(handler) if line in rooms]):
-                again_s = _LOOK_AGAIN_S if circuit.is_due(found.now_s) else circuit.next_s - found.now_s
-                rooms |= dict.fromkeys(own, LineRoom(0, again_s))
-                rooms[own[0]] = LineRoom((yield from self._count_keys_to_wake(config, found, handler)), again_s)
+        for name, circuit in found.by_name.items():
+            untried, tried = _lines_of(name)
+            is_released = circuit.is_open and not circuit.holds_untried(name, found.now_s)
+            held = [line for line in ((tried,) if is_released else (untried, tried)) if line in rooms]
+            if not (circuit.is_tripped and held):
+                continue
+            is_due = circuit.is_due(found.now_s)
+            rooms |= dict.fromkeys(held, LineRoom(0, _LATER_S if is_due else circuit.next_s - found.now_s))
+            if is_due and circuit.probe not in leased:
+                rooms[held[0]] = yield from self._find_keys_to_wake(config, found, name, from_both_ends=held[0] == untried)
         return rooms
 
-    def _count_keys_to_wake(self, config: ConsumerView, found: Circuits, handler: str) -> Steps[int]:
-        """Returns one for a probe that is due. The keys of a step are woken by the worker that has stored it."""
-        circuit = found.by_handler[handler]
-        if not circuit.is_due(found.now_s):
-            return 0
-        if circuit.state is CircuitState.OPEN:
-            return 0 if (yield from outage_rows.is_probe_running(config.store.admin, config.number, circuit.probe)) else 1
+    def _find_keys_to_wake(self, config: ConsumerView, found: Circuits, name: str, *, from_both_ends: bool) -> Steps[LineRoom]:
+        """Returns the room for a probe or a step that is due. Untried keys are taken from both ends of their line, so that one
+        tenant's burst cannot hide that the others work. The keys of a step are woken by the worker that has stored it."""
+        circuit = found.by_name[name]
+        if circuit.is_open:
+            newest = int(from_both_ends and circuit.probes % 2 == 0)
+            return LineRoom(1 - newest, _SOON_S, newest)
         stepped = rules.after_step(circuit, found.now_s)
-        return stepped.pace if stepped != circuit and (yield from self._write_circuit(config, found, handler, stepped)) else 0
-
-    def pausing_lines(self) -> Collection[str]:
-        return self._pausing_lines
-
-    def _lines_of(self, handler: str) -> tuple[str, str]:
-        """Returns the line of the keys that were not tried, and that of the others."""
-        return f"{self.prefix}untried:{handler}", f"{self.prefix}tried:{handler}"
+        keys = stepped.pace if (yield from self._write(config, found, name, stepped)) else 0
+        newest = keys // 2 if from_both_ends else 0
+        return LineRoom(keys - newest, _LATER_S, newest)
 
     # The table
 
-    def _read_circuits(self, config: ConsumerView) -> Steps[Circuits]:
-        found = yield from outage_rows.read(config.store.admin, config.number)
-        self._remember_circuits(config, found.by_handler)
+    def _read(self, config: ConsumerView, names: Collection[str]) -> Steps[Circuits]:
+        found = yield from outage_rows.read(config.store.admin, config.number, names)
+        self._consumer = config.consumer
+        self._has_circuits |= bool(found.by_name)
+        if len(self._open_names) >= _REMEMBERED_MAX:
+            self._open_names.clear()
+        self._open_names.difference_update(names)
+        self._open_names.update(name for name, circuit in found.by_name.items() if circuit.is_open)
         return found
 
-    def _remember_circuits(self, config: ConsumerView, circuits: Mapping[str, Circuit]) -> None:
-        """The lines of a handler that a release has removed pause nothing, since no new message joins them."""
-        handlers = config.consumer.handlers
-        self.circuits = circuits
-        self._pausing_lines = [
-            line
-            for handler, circuit in circuits.items()
-            if circuit.is_tripped and (handler in handlers or TASK_TYPE in handlers)
-            for line in self._lines_of(handler)
-        ]
-
-    def _change_circuit(
-        self, config: ConsumerView, handler: str, decide: Callable[[Circuit, float], Circuit]
-    ) -> Steps[_Change]:
+    def _change(self, config: ConsumerView, name: str, decide: Callable[[Circuit, float], Circuit]) -> Steps[None]:
         """Stores what ``decide`` makes of the present circuit and the time."""
         for _ in range(_TRIES_MAX):
-            found = yield from self._read_circuits(config)
-            before = found.by_handler.get(handler) or Circuit.new(found.now_s)
+            found = yield from self._read(config, [name])
+            before = found.by_name.get(name) or Circuit.new(found.now_s)
             after = decide(before, found.now_s)
-            if after == before or (yield from self._write_circuit(config, found, handler, after)):
-                return _Change(before, after)
-        return _Change(before, before)
+            if after == before or (yield from self._write(config, found, name, after)):
+                return
 
-    def _write_circuit(self, config: ConsumerView, found: Circuits, handler: str, circuit: Circuit) -> Steps[bool]:
-        """Returns False if the circuit has changed since it was ``found``. So one worker logs each change."""
-        if not (yield from outage_rows.write(config.store.admin, config.number, handler, circuit, found.versions.get(handler))):
+    def _write(self, config: ConsumerView, found: Circuits, name: str, circuit: Circuit) -> Steps[bool]:
+        """Returns False if the circuit has changed since it was ``found``. So only one worker logs each change."""
+        if not (yield from outage_rows.write(config.store.admin, config.number, name, circuit, found.versions.get(name))):
             return False
-        self._remember_circuits(config, {**self.circuits, handler: circuit})
-        before = found.by_handler.get(handler)
+        self._has_circuits = True
+        handler, value = split_circuit_name(name)
         about = {"consumer": config.prefix + config.consumer.name, "handler": handler, "system": circuit.system}
-        if circuit.is_tripped and not (before and before.is_tripped):
-            _log.warning("system_unavailable", **about, effect="its messages wait at no attempt, and one at a time is tried")
-        elif before and before.is_tripped and not circuit.is_tripped:
+        about |= {} if value is None else {"value": value}
+        was = found.by_name[name].state if name in found.by_name else CircuitState.CLOSED
+        if circuit.is_tripped and was is CircuitState.CLOSED:
+            _log.warning("system_unavailable", **about, effect="its messages wait without using a retry")
+        elif was is not CircuitState.CLOSED and not circuit.is_tripped:
             _log.info("system_wait_ended", **about, seconds=round(found.now_s - circuit.since_s))
         return True
+
+
+def _name_circuit(consumer: Consumer, delivery: Delivery) -> str:
+    if delivery.circuit_name is None:
+        delivery.circuit_name = circuit_name(message_name(delivery.message), find_circuit_use(consumer, delivery))
+    return delivery.circuit_name
+
+
+def _lines_of(name: str) -> tuple[str, str]:
+    """Returns the line of the keys that have not been tried, and that of the others."""
+    untried, tried = outage_rows.LINE_PREFIXES
+    return untried + name, tried + name
+
+
+def _is_held(name: str, found: Circuits, delivery: Delivery) -> bool:
+    """Returns whether the message may run only as the probe."""
+    circuit = found.by_name.get(name)
+    if circuit is None or not circuit.is_open:
+        return False
+    return circuit.holds_untried(name, found.now_s) or last_wait(delivery.history) is not None
+
+
+def _may_probe(config: ConsumerView, circuit: Circuit, delivery: Delivery, now_s: float) -> Steps[bool]:
+    """Only a parked key can be the probe, since its lease tells other workers whether it still runs."""
+    if delivery.stored is None:
+        return False
+    if circuit.probe == digest_of(delivery.queue):
+        return True
+    if not (_was_woken(delivery) and circuit.is_due(now_s)):
+        return False
+    admin = config.store.admin
+    return not circuit.probe or circuit.probe not in (yield from outage_rows.read_leased_keys(admin, config.number))
 
 
 def _was_woken(delivery: Delivery) -> bool:
@@ -289,16 +269,8 @@ def _was_woken(delivery: Delivery) -> bool:
     return delivery.stored is not None and delivery.stored.reason == KeyState.WAITING.value
 
 
-def _shows_that_system_works(delivery: Delivery, circuit: Circuit) -> bool:
-    if circuit.call == rules.ANY_CALL:
-        return delivery.outcome is Outcome.PROCESSED and delivery.calls is not None and bool(delivery.calls.answered)
-    if circuit.call:
-        return delivery.calls is not None and circuit.call in delivery.calls.answered
-    return delivery.outcome is Outcome.PROCESSED and delivery.handler is not EXPIRED
-
-
 def _as_bookkeeping(steps: Steps[T]) -> Steps[T]:
-    """Any error of these statements is an outage of the database, and costs no message an attempt."""
+    """Any error of these statements is an outage of the database, which uses no message's retry."""
     try:
         return (yield from steps)
     except Exception as error:

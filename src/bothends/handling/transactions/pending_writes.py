@@ -72,7 +72,7 @@ class PendingWrites:
             else:
                 yield from inbox.park(config.number, messages, ())
         if self.lines:
-            yield from inbox.join_lines(config.number, {delivery.queue: line for delivery, line in self.lines})
+            yield from inbox.join_lines(config.number, {delivery.queue: line for delivery, line in self.lines}, consumer.bands)
         if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:

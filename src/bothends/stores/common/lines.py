@@ -1,4 +1,4 @@
-"""Puts keys into lines, in which they wait at no attempt, and wakes the first keys of a line."""
+"""Puts keys into lines, in which they wait without using a retry, and wakes the first keys of a line."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["ASLEEP_S", "IN_LINE", "NAMED_LINES", "WOKEN_MAX", "FirstTurns", "LineSteps"]
+__all__ = ["ASLEEP_S", "IN_LINE", "NAMED_LINES", "WOKEN_MAX", "FirstTurns", "LineSteps", "band_of_turn", "turn_of"]
 
 ASLEEP_S = 86_400.0
 """Seconds after which a key in a line is due although nobody has woken it. So workers that know no lines run it too."""
@@ -28,6 +28,19 @@ NAMED_LINES = (
     f"select {_NEXT_LINE % 'named.name'}, number + 1 from named where name is not null and number < :most)"
 )
 """Defines the table ``named``, with the names of ``:most`` lines that follow ``:after``, and perhaps a null."""
+_BAND_TURNS = 2**50
+"""Turns of each band of priority. No position reaches this number."""
+
+
+def turn_of(bands: Sequence[str], topic: str, position: int | None) -> int:
+    """Returns a message's place in a line: by its band of priority, and then by its position. One that has no position yet
+    comes last in its band. In the middle band, and without bands, the turn is the position."""
+    offset = (bands.index(topic) - len(bands) // 2) * _BAND_TURNS if topic in bands else 0
+    return offset + (_BAND_TURNS - 1 if position is None else position)
+
+
+def band_of_turn(bands: Sequence[str], turn: int) -> int:
+    return max(0, turn // _BAND_TURNS + len(bands) // 2)
 
 
 class FirstTurns(NamedTuple):
@@ -39,25 +52,26 @@ class FirstTurns(NamedTuple):
 
 class LineSteps(ParkingSteps):
     """A *line* is a named queue of one consumer's keys. They have the state ``waiting``, and are in the order of their
-    *turns*: a key's turn is the position of its first message. To *wake* a key is to make it due. It stays in its line until a
+    *turns*: a key's turn is ``turn_of`` its first message. To *wake* a key is to make it due. It stays in its line until a
     worker begins with it, and returns to the same place if it has to wait again.
 
     Any change of its state takes a key out of its line, also one by an earlier release."""
 
-    def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str]) -> Steps[None]:
+    def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str], bands: Sequence[str] = ()) -> Steps[None]:
         """Inside, after their messages are parked. Puts keys into lines. A key that is blocked already stays as it is."""
         for key, line in lines.items():
             yield self._of(
                 "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn) values "
-                f"(:consumer, :topic, :keyed, :key, 'waiting', {{in:asleep_s}}, :line, {_FIRST_POSITION})"
+                f"(:consumer, :topic, :keyed, :key, 'waiting', {{in:asleep_s}}, :line, :band + {_FIRST_POSITION})"
                 + self._texts.on_conflict(),
                 consumer,
                 key,
                 line=line,
+                band=turn_of(bands, key.topic, 0),
                 asleep_s=ASLEEP_S,
             )
 
-    def return_to_line(self, consumer: int, lease: Lease, line: str, *, last: bool) -> Steps[None]:
+    def return_to_line(self, consumer: int, lease: Lease, line: str, *, last: bool, bands: Sequence[str] = ()) -> Steps[None]:
         """Inside, after ``hold``. Ends the lease, and puts the key into a line: at its turn, or as the ``last``.
         Messages that were parked behind a failure only wait from now on, so they no longer count for ``parked_max``."""
         if lease.state != KeyState.WAITING.value:
@@ -65,11 +79,12 @@ class LineSteps(ParkingSteps):
         end = f"(select turn + 1 from {{s}}.blocked_keys where {IN_LINE} and line = :line order by turn desc limit 1)"
         yield self._of(
             "update {s}.blocked_keys set state = 'waiting', lease_until = null, next_at = {in:asleep_s}, line = :line, "
-            f"turn = coalesce({end if last else 'null'}, {_FIRST_POSITION}) where {KEY} and epoch = :epoch",
+            f"turn = coalesce({end if last else 'null'}, :band + {_FIRST_POSITION}) where {KEY} and epoch = :epoch",
             consumer,
             lease.key,
             epoch=lease.epoch,
             line=line,
+            band=turn_of(bands, lease.key.topic, 0),
             asleep_s=ASLEEP_S,
         )
 
@@ -105,13 +120,13 @@ class LineSteps(ParkingSteps):
         )
         return {line: FirstTurns(first, asleep) for line, first, asleep in found.rows if first is not None}
 
-    def wake_lines(self, consumer: int, counts: Mapping[str, int]) -> Steps[list[OrderingKey]]:
-        """Alone. Sees to it that so many of each line's first keys are due, at most ``WOKEN_MAX``. Returns those that were not.
-        Skips keys that a transaction has locked. May be repeated, by any number of workers."""
+    def wake_lines(self, consumer: int, counts: Mapping[str, int], *, from_end: bool = False) -> Steps[list[OrderingKey]]:
+        """Alone. Sees to it that so many of each line's first keys are due, or of its last ones; at most ``WOKEN_MAX``.
+        Returns those that were not. Skips keys that a transaction has locked. May be repeated, by any number of workers."""
         woken = []
         asleep = (
             f"select topic, key, keyed from (select topic, key, keyed, next_at from {{s}}.blocked_keys where {IN_LINE} "
-            "and line = :line order by turn limit :most) head where next_at > {now}"
+            f"and line = :line order by turn {'desc' if from_end else ''} limit :most) head where next_at > {{now}}"
         )
         for line, most in counts.items():
             # Reads first: on SQLite an update waits for the write lock even if it finds no row.
@@ -147,15 +162,14 @@ class LineSteps(ParkingSteps):
             )
         return len(found.rows) == _PROLONGED_MAX
 
-    def count_in_lines(self, consumer: int, lines: Sequence[str], most: int) -> Steps[int]:
-        """Alone. Counts the keys of these lines, up to ``most``."""
+    def find_turn(self, consumer: int, line: str, place: int) -> Steps[int | None]:
+        """Alone. Returns the turn of the key at this place of a line, counting from 1; None if the line is shorter."""
         found = yield self._texts.sql(
-            f"select count(*) from (select 1 from {{s}}.blocked_keys where {IN_LINE} and line {{text:lines}} limit :most) few",
+            f"select turn from {{s}}.blocked_keys where {IN_LINE} and line = :line order by turn limit 1 offset {place - 1:d}",
             consumer=consumer,
-            lines=self._texts.values(lines),
-            most=most,
+            line=line,
         )
-        return int(found.rows[0][0])
+        return found.rows[0][0] if found.rows else None
 
     def measure_waiting(self, consumer: int, most: int) -> Steps[tuple[int, int]]:
         """Alone. Returns number and bytes of the messages that ``measure`` leaves out, counting up to ``most``."""

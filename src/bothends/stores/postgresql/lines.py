@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
-from bothends.stores.common.lines import ASLEEP_S, IN_LINE, WOKEN_MAX, LineSteps
+from bothends.stores.common.lines import ASLEEP_S, IN_LINE, WOKEN_MAX, LineSteps, turn_of
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
@@ -14,10 +14,11 @@ __all__ = ["PostgresqlLines"]
 
 _JOIN = """
     insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn)
-    select :consumer, n.topic, n.keyed, n.key, 'waiting', {in:asleep_s}, n.line, (
+    select :consumer, n.topic, n.keyed, n.key, 'waiting', {in:asleep_s}, n.line, n.band + (
         select p.position from {s}.parked p
         where p.consumer = :consumer and p.topic = n.topic and p.key = n.key and p.keyed = n.keyed order by p.position limit 1)
-    from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :lines::text[]) n (topic, keyed, key, line)
+    from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :lines::text[], :bands::bigint[])
+        n (topic, keyed, key, line, band)
     on conflict do nothing"""
 # The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many. Without the
 # constant limit the planner expects a tenth of the line, and compiles the statement at each execution.
@@ -27,14 +28,14 @@ _WAKE = f"""
         from {{rows:counts name text, most int}} cross join lateral (
             select * from (
                 select ctid as place, next_at, turn from {{s}}.blocked_keys where {IN_LINE} and line = counts.name
-                order by turn limit {WOKEN_MAX}) few
-            order by turn limit counts.most) head
+                order by turn %(order)s limit {WOKEN_MAX}) few
+            order by turn %(order)s limit counts.most) head
         where head.next_at > {{now}}))
     returning topic, keyed, key"""
 
 
 class PostgresqlLines(LineSteps):
-    def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str]) -> Steps[None]:
+    def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str], bands: Sequence[str] = ()) -> Steps[None]:
         yield self._texts.change(
             _JOIN,
             consumer=consumer,
@@ -42,11 +43,14 @@ class PostgresqlLines(LineSteps):
             keyed=booleans(key.keyed for key in lines),
             keys=byteas(key.key for key in lines),
             lines=texts(lines.values()),
+            bands=self._texts.values([turn_of(bands, key.topic, 0) for key in lines]),
             asleep_s=ASLEEP_S,
         )
 
-    def wake_lines(self, consumer: int, counts: Mapping[str, int]) -> Steps[list[OrderingKey]]:
+    def wake_lines(self, consumer: int, counts: Mapping[str, int], *, from_end: bool = False) -> Steps[list[OrderingKey]]:
         found = yield self._texts.sql(
-            _WAKE, consumer=consumer, counts=json.dumps([{"name": line, "most": most} for line, most in counts.items()])
+            _WAKE % {"order": "desc" if from_end else "asc"},
+            consumer=consumer,
+            counts=json.dumps([{"name": line, "most": most} for line, most in counts.items()]),
         )
         return [OrderingKey(topic, keyed, bytes(key)) for topic, keyed, key in found.rows]

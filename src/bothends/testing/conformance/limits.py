@@ -40,6 +40,8 @@ class LimitConformance(Bench):
         assert (set(turns), turns["small"].asleep) == ({"big", "small"}, None)
         assert turns["big"].first < turns["small"].first < (turns["big"].asleep or 0)
         assert {lease.key for lease in self.lease(work, consumer)} == {KEY, OTHER}
+        assert work.do(inbox.find_turn(consumer, "big", 2)) == turns["big"].asleep
+        assert work.do(inbox.wake_lines(consumer, {"big": 1}, from_end=True)) == [_THIRD]
 
     def test_a_key_returns_to_its_turn_or_to_the_end(self, work: Work, consumer: int) -> None:
         """Fails: a key that finds no slot loses its place, or the same key probes an outage again and again."""
@@ -54,7 +56,7 @@ class LimitConformance(Bench):
         assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [OTHER]
         (lease,) = self.lease(work, consumer)
         work.do(inbox.leave_line(consumer, lease))
-        assert work.do(inbox.count_in_lines(consumer, ["line"], 10)) == 1
+        assert work.do(inbox.find_turn(consumer, "line", 2)) is None
         assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [KEY]
 
     def test_waiting_messages_are_counted_apart(self, work: Work, consumer: int) -> None:
@@ -67,7 +69,6 @@ class LimitConformance(Bench):
         assert work.do(inbox.measure(consumer, 10)).messages == 1
         assert work.do(inbox.measure_waiting(consumer, 10)) == (2, 2 * size)
         assert work.do(inbox.measure_waiting(consumer, 1)) == (1, size)
-        assert work.do(inbox.count_in_lines(consumer, ["line"], 1)) == 1
 
     def test_an_old_line_sleeps_on(self, work: Work, consumer: int) -> None:
         """Fails: after a day all keys of a long line are due at once, and retries wait behind them."""
