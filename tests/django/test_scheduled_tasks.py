@@ -24,3 +24,22 @@ def test_a_call_that_an_operator_cancels_or_hastens_has_its_result(project):
     ]
     assert effects(project) == ["b"]
     assert project.sql(f"select distinct state, unique_key from {project.table('tasks')}") == [("ended", None)]
+
+
+def test_a_call_for_a_removed_queue_is_reported_unless_it_is_cancelled(project):
+    prepare(project)
+    project.settings("TASKS['default']['QUEUES'] = ['default', 'mail']")
+    later = "note.using(queue_name='mail', run_after=timezone.now() + timedelta(days=3)).enqueue"
+    cancelled, _ = enqueued(project, f"{later}('a'), {later}('b')")
+    assert value(project, f"backend.cancel({cancelled!r})")
+
+    def stranded():
+        return [
+            (one["where"], one["what"]) for one in json.loads(project.manage("bothends", "status", "--json"))["left_behind"]
+        ]
+
+    project.manage("bothends", "topics", "create")
+    assert stranded() == []
+    project.settings("TASKS['default']['QUEUES'] = ['default']")
+    [(where, what)] = stranded()
+    assert (where, "1 delayed event" in what) == ("shop.tasks.mail", True)

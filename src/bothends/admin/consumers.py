@@ -8,6 +8,7 @@ from typing import Any
 
 from bothends.admin.console import Console
 from bothends.admin.left_behind import is_replaced
+from bothends.admin.owed import REMEDY, count_owed, describe_owed
 from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError
 from bothends.repairs.audit import Actor, audit, consumer_row
@@ -22,6 +23,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_rows
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.consumer_rows import belongings
+from bothends.stores.operations.owed import Owed
 from bothends.stores.steps import Steps
 
 __all__ = [
@@ -105,7 +107,7 @@ def unread_retries(console: Console, service: Service, row: Recorded) -> dict[st
     }
 
 
-def unhandled_work(name: str, counts: Mapping[str, int | None]) -> str | None:
+def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Owed, int]) -> str | None:
     """Returns why ``forget`` is refused, if the consumer has messages that would never be handled after it."""
     if (retries := counts.get("retries", 0)) != 0:
         return (
@@ -116,11 +118,6 @@ def unhandled_work(name: str, counts: Mapping[str, int | None]) -> str | None:
         return (
             f"{name} has {'an unknown number of' if queued is None else queued} messages in its queues, which would "
             f"be deleted; let a worker of it finish them, or add --unhandled"
-        )
-    if instances := counts.get("sagas"):
-        return (
-            f"{name} has {amount(instances, 'open instance')}, whose steps would never be undone; put the saga back until "
-            f"`bothends sagas list` shows none, or add --unhandled"
         )
     if lost := counts.get("missing"):
         return (
@@ -134,24 +131,31 @@ def unhandled_work(name: str, counts: Mapping[str, int | None]) -> str | None:
             f"with its work, give that one aliases=[{name!r}]; else discard them (`bothends dead discard ID --consumer {name}`)"
             f", or add --unhandled"
         )
+    if owed:
+        return (
+            f"{name} is still owed {describe_owed(owed)}, which no declared consumer would handle; {REMEDY}. If another "
+            "application handles it, or to give it up, add --unhandled"
+        )
     return None
 
 
-def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False) -> Steps[None]:
+def forget(
+    admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False, owed: Mapping[Owed, int] = {}
+) -> Steps[None]:
     """Marks a consumer as forgotten. From then on no name leads to it, and ``purge_forgotten`` removes its rows.
 
-    Events that it emitted and audit rows stay. Raises Refused if it has parked messages or open dead letters, unless
-    ``unhandled`` is true.
+    Events that it emitted and audit rows stay. Raises Refused if it has parked messages or open dead letters, or is still
+    ``owed`` work, unless ``unhandled`` is true.
     """
     row = yield from consumer_row(admin, name)
     counts = yield from belongings(admin, row.id)
-    if not unhandled and (refusal := unhandled_work(row.name, counts)):
+    if not unhandled and (refusal := unhandled_work(row.name, counts, owed)):
         raise Refused(refusal)
     if row.handled and row.topics:
         types = [*(yield from functions_of(admin, row.id)), *(yield from seen(admin, "received", row.id))]
         yield from answered.note_retired(admin, types)
     yield from consumer_rows.mark_forgotten(admin, row.id)
-    yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts})
+    yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts, **count_owed(owed)})
 
 
 def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:

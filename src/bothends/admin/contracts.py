@@ -11,6 +11,8 @@ from types import ModuleType
 from typing import Literal
 from urllib.parse import quote
 
+from bothends.admin.console import Console
+from bothends.admin.owed import describe_owed, read_all
 from bothends.admin.topics import events_beside, modules_of
 from bothends.app import App
 from bothends.codecs.confluent import format_of, subject_of
@@ -23,7 +25,7 @@ from bothends.registry import Registry
 from bothends.service import Service
 from bothends.versions import chain, check_upcasters
 
-__all__ = ["Contract", "compare"]
+__all__ = ["Contract", "add_owed", "compare"]
 
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
@@ -43,13 +45,35 @@ def compare(app: App, folder: Path, compat: Compat) -> list[Contract]:
     classes: dict[Path, dict[EventType, Service]] = {}
     for service in app.services:
         for event in _declared(service):
-            classes.setdefault(folder / f"{quote(event.type, safe='')}.v{event.version}.json", {}).setdefault(event, service)
+            classes.setdefault(_path(folder, event.type, event.version), {}).setdefault(event, service)
     if not classes:
         raise ConfigError(f"{app.name} imports no class with @event; name their modules in Service(..., include=[...])")
     found = [_compared(app, path, events, compat) for path, events in classes.items()]
     gone = "no class declares this version any more: keep its class, or delete the file if no such message is left"
     found += [Contract(path, "undeclared", breaks=[gone]) for path in folder.glob("*.v*.json") if path not in classes]
     return sorted(found, key=lambda contract: contract.path)
+
+
+def add_owed(console: Console, folder: Path, contracts: list[Contract]) -> list[Contract]:
+    """Adds a break for each version that is still owed, although a handler no longer reads it. The databases are opened only
+    if a handler has given up a version. Raises as ``Console.database`` does."""
+    read = [chain(handler.event, "up")[-1] for consumer in console.app.declared() for handler in consumer.handlers.values()]
+    oldest = dict(sorted((event.type, event.version) for event in read if event.version > 1))
+    declared = [event for service in console.app.services for event in _declared(service)]
+    sent_with_newer = {(older.type, older.version) for event in declared for older in chain(event, "down")[1:]}
+    found = {contract.path: contract for contract in contracts}
+    for owed in read_all(console.databases()).values() if oldest else ():
+        for one, count in owed.items():
+            if one.version < oldest.get(one.type, 0) and (one.type, one.version) not in sent_with_newer:
+                path = _path(folder, one.type, one.version)
+                found.setdefault(path, Contract(path, "undeclared")).breaks.append(
+                    f"a handler no longer reads this version, but is still owed {describe_owed({one: count})}"
+                )
+    return sorted(found.values(), key=lambda contract: contract.path)
+
+
+def _path(folder: Path, type: str, version: int) -> Path:
+    return folder / f"{quote(type, safe='')}.v{version}.json"
 
 
 def _compared(app: App, path: Path, events: dict[EventType, Service], compat: Compat) -> Contract:

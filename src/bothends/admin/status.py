@@ -16,6 +16,7 @@ from bothends.admin.hooks import StatusHooks
 from bothends.admin.jobs import job_status
 from bothends.admin.left_behind import left_behind
 from bothends.admin.outbox_numbers import outbox_status
+from bothends.admin.owed import stranded
 from bothends.admin.status_types import (
     AppStatus,
     ConsumerNumbers,
@@ -34,6 +35,7 @@ from bothends.stores.consumers import (
     one_of_each_name,
 )
 from bothends.stores.operations import consumer_counts
+from bothends.stores.operations.owed import Owed, find_owed
 from bothends.stores.troubles import OUTBOX, noted
 
 __all__ = ["consumer_status", "outbox_status", "read", "unread"]
@@ -81,6 +83,7 @@ class _Reading:
         self._brokers: list[Broker] = []
         self._outbox_databases: list[Database] = []
         self._consumer_databases: dict[str, Database] = {}
+        self._owed: dict[Database, dict[Owed, int]] = {}
 
     def add_service(self, service: Service) -> None:
         try:
@@ -109,6 +112,9 @@ class _Reading:
         placed = [(consumer, self._consumer_databases[consumer["consumer"]]) for consumer in self._consumers]
         for where, what in self._hooks.add_troubles(console, placed, self._outbox_databases).items():
             self._unknown.append(unreachable(where, what))
+        readers = [(one, database) for one, database in placed if one["topics"]]  # `no_worker` reports the open run of a job
+        gone = {one["consumer"]: database for one, database in readers if not (one["declared"] or one["worker_alive"])}
+        self._left_behind += stranded(console, gone, self._owed)
         names = {name for consumer in console.app.declared() for name in console.names(consumer)}
         names |= {consumer["group"] for consumer in self._consumers if consumer["consumer"] in names}
         names |= set(map(group_for, names))
@@ -127,7 +133,8 @@ class _Reading:
         """Also notes what is left behind in its database."""
         outbox = database.ask(outbox_status(database.store.admin))
         outbox["troubles"] += map(troubles.as_json, failovers.losses(self._console, service, database, self._unknown))
-        namesakes, strangers = _left_in(self._console, database, self._chosen)
+        owed = self._owed[database] = database.ask(find_owed(database.store.admin, whole=False))
+        namesakes, strangers = _left_in(self._console, database, self._chosen, owed)
         self._left_behind += namesakes
         self._warnings += strangers
         return {"name": service.name, "database": mask(database.store.url), **outbox}
@@ -163,13 +170,17 @@ class _Reading:
         self._consumer_databases[consumer["consumer"]] = database
 
 
-def _left_in(console: Console, database: Database, service: str | None) -> tuple[list[HealthFinding], list[HealthFinding]]:
+def _left_in(
+    console: Console, database: Database, service: str | None, owed: dict[Owed, int]
+) -> tuple[list[HealthFinding], list[HealthFinding]]:
     """Leaves out the rows of this application's services that have another URL. It may lead to this database with another
     role, or to a copy that has taken their messages along."""
     rows = console.owned(database)
     ours = tuple(map(console.prefix, console.app.services))
     others = [row for row, owner, _ in rows if owner is None and not row.name.startswith(ours)]
-    return database.ask(left_behind(database.store.admin, others, console.started(database, service))) if others else ([], [])
+    if not others:
+        return [], []
+    return database.ask(left_behind(database.store.admin, others, console.started(database, service), owed))
 
 
 def _consumers_of(console: Console, service: Service, database: Database, hooks: StatusHooks) -> list[ConsumerStatus]:

@@ -10,6 +10,7 @@ import typer
 from bothends.admin import consumers as operations
 from bothends.admin import resets
 from bothends.admin.console import actor, console
+from bothends.admin.owed import count_owed, left_by, read_all
 from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
@@ -100,7 +101,7 @@ def forget_(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be removed.")] = False,
     unhandled: Annotated[
         bool,
-        typer.Option("--unhandled", help="Also where messages are parked or dead letters open: they will never be handled."),
+        typer.Option("--unhandled", help="Also if it has parked, dead or scheduled work, which will never be handled."),
     ] = False,
     adopt: Annotated[
         bool,
@@ -114,6 +115,8 @@ def forget_(
         name, group = (consumer, consumer) if row is None else (row.name, row.group)
         database = found.database(service)
         queued = {} if row is None else left_behind(found, service, row, adopt=adopt)
+        databases = [database] if unhandled else found.databases()
+        owed = {} if row is None else left_by(found, database, row, read_all(databases))
         counts = (
             {}
             if row is None
@@ -121,13 +124,14 @@ def forget_(
                 **database.ask(operations.belongings(database.store.admin, row.id)),
                 **operations.unread_retries(found, service, row),
                 **(queued or {}),
+                **count_owed(owed),
             }
         )
         report = {"consumer": name, "group": group, **counts}
         stays = f"the group {group} stays at the broker, since it belongs to another database"
         if queued is None:
             report["stays"] = f"{stays}; if this one has replaced that, add --adopt"
-        refusal = operations.unhandled_work(name, counts) if counts and not unhandled else None
+        refusal = operations.unhandled_work(name, counts, owed) if counts and not unhandled else None
         if dry_run:
             report["refusal"] = refusal and hint(refusal)
             as_json(with_capped(report) | {"dry_run": True}) if json else fields(report)
@@ -143,8 +147,9 @@ def forget_(
             found.broker(service).forget(group)
             forget_manifests(found.broker(service), group, () if row is None else row.topics)
         if row is not None:
-            database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
-            purge_forgotten(database.connection, database.store.admin, purged=Purged())
+            admin = database.store.admin
+            database.transact(lambda: operations.forget(admin, name, actor(by, reason), unhandled=unhandled, owed=owed))
+            purge_forgotten(database.connection, admin, purged=Purged())
     left = f"; {stays}" if queued is None else ""
     as_json(with_capped(report)) if json else say(f"{name} is forgotten{left}")
 

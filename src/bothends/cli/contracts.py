@@ -8,12 +8,12 @@ from typing import Annotated
 
 import typer
 
-from bothends.admin.contracts import Contract, compare
-from bothends.app import load
+from bothends.admin.console import console
+from bothends.admin.contracts import Contract, add_owed, compare
 from bothends.cli.options import AppArgument, AppOption, Json
-from bothends.cli.output import as_json, complain, copyable, say
-from bothends.config.resolving import app_name
+from bothends.cli.output import as_json, complain, copyable, note, say
 from bothends.core.compatibility import Compat
+from bothends.errors import ConfigError, StoreUnavailable
 
 __all__ = ["app"]
 
@@ -62,7 +62,12 @@ def check(
 
 def _outdated(name: str | None, folder: Path, compat: Compat, json: bool) -> list[Contract]:
     """Prints all contracts, and returns those whose files must be written. Exits if a change is incompatible."""
-    found = compare(load(app_name(name)), folder, compat)
+    with console(name) as opened:
+        found = compare(opened.app, folder, compat)
+        try:
+            found = add_owed(opened, folder, found)
+        except (ConfigError, StoreUnavailable) as error:
+            note(f"scheduled events and sagas were not checked for versions that handlers no longer read: {error}")
     if json:
         as_json([{"file": str(one.path), "state": one.state, "breaks": one.breaks} for one in found])
     else:
