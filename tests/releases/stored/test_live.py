@@ -1,6 +1,7 @@
 """Each release's own code leaves its state, and today's ``schema apply`` and ``run`` take over in real processes."""
 
 import contextlib
+import shutil
 import signal
 import sqlite3
 import subprocess
@@ -113,3 +114,36 @@ def test_events_that_are_only_in_the_write_ahead_log_arrive(release, tmp_path, p
     with bothends_run(site):
         until(lambda: all("waiting-2" in today.handled()[name, "a"] for name in ("ledger", "archive")))
     assert today.handled() == {("ledger", "a"): names, ("archive", "a"): names}
+
+
+@pytest.mark.parametrize("database", ["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])
+@pytest.mark.parametrize("release", [release for release in RELEASES if release.tables >= 12], ids=str)
+def test_work_that_waits_for_an_outage_a_limit_a_timer_or_a_step_is_finished(release, database, request, tmp_path):
+    site = Site(release, tmp_path, SQLITE if database == "sqlite" else request.getfixturevalue("pg_database"))
+    shutil.copy(Path(__file__).with_name("waiting_shop.py"), tmp_path / "shop.py")
+
+    def handled():
+        return [row["name"] for row in sorted(rows.tables(site)["handled"], key=lambda row: int(row["n"]))]
+
+    def by_today(*arguments):
+        with running(tmp_path, "-m", "bothends", *arguments, **site.variables()) as command:
+            assert command.process.wait(HANG_S) == 0, command.said()
+
+    site.python_of(release, "-m", "bothends", "schema", "apply")
+    site.python_of(release, "-m", "bothends", "topics", "create")
+    site.python_of(release, "shop.py", "events")
+    with bothends_run(site, SHOP_TROUBLE="1", PYTHONPATH=release.environment()["PYTHONPATH"]):
+        until(lambda: len(handled()) == 3 and len(rows.tables(site)["parked"]) == 4 + 2 + 1)  # payments, mail, cards
+    site.python_of(release, "shop.py", "timer")
+    site.python_of(release, "-m", "bothends", "limits", "set", "mail", "--rate", "100/s", "--yes")
+    assert sorted(handled()) == ["mailed a 1", "mailed b 1", "reserved"]
+
+    by_today("schema", "apply")
+    with bothends_run(site):
+        until(lambda: len(handled()) >= 11 and not rows.tables(site)["parked"])
+    for start in ("paid a", "mailed a"):
+        assert [name for name in handled() if name.startswith(start)] == [f"{start} {number}" for number in (1, 2, 3)]
+    assert sorted(name for name in handled() if " a " not in name) == [
+        "mailed b 1", "paid b 1", "released", "reminded", "reserved"
+    ]  # fmt: skip
+    assert rows.tables(site)["dead_letters"] == []
