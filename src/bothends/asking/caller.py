@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from bothends.asking.request import Request
 from bothends.config.resolving import need_database, resolve
-from bothends.errors import ConfigError, PayloadConflict, StoreUnavailable, hint
+from bothends.errors import ConfigError, PayloadConflict, ReplyTimeout, StoreUnavailable, hint
 from bothends.stores import Store, open_store
 from bothends.stores.common.requests import ended_requests
 from bothends.stores.connection import Connection
@@ -113,7 +113,11 @@ class _Poller:
         if request.ended.done():
             return request.answer(request.ended.result())
         locked = "" if self._store.dialect.many_writers else ": on SQLite, commit your own transaction before you ask"
-        return request.answer(None, f" ({self._trouble or 'the database does not answer'}{locked})")
+        try:
+            return request.answer(None, f" ({self._trouble or 'the database does not answer'}{locked})")
+        except ReplyTimeout as timeout:
+            request.note_outage(self._store, timeout)
+            raise
 
     def _open(self) -> list[Request]:
         with self._lock:
@@ -152,7 +156,9 @@ class _Poller:
                 ended = run(ended_requests(self._store.admin, requests[0].source, [one.id for one in sent]), connection)
                 for request in sent:
                     if request.id in ended:
-                        request.ended.set_result(ended[request.id])
+                        if (reply := ended[request.id]) is not None:
+                            run(request.record(self._store, reply), connection)
+                        request.ended.set_result(reply)
             self._trouble = ""
             pause_s = _LOOK_MIN_S if new else min(_LOOK_MAX_S, pause_s * 1.2)
             self._news.wait(pause_s)

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from bothends.asking.run_requests import ASKING, RunRequests
 from bothends.codecs.casts import DROPPED, event_of
 from bothends.codecs.json import codec_for
 from bothends.codecs.outbox_rows import check_text
@@ -18,12 +19,20 @@ from bothends.contexts import RUNNING
 from bothends.core.command_texts import argument
 from bothends.core.content_hash import content_hash
 from bothends.core.key_digests import key_digest
-from bothends.errors import ConfigError, EffectNotAllowed, InvalidEvent, ReplyTimeout, RequestFailed, Undecodable
+from bothends.errors import (
+    ConfigError,
+    EffectNotAllowed,
+    InvalidEvent,
+    ReplyTimeout,
+    RequestFailed,
+    StoreUnavailable,
+    Undecodable,
+)
 from bothends.events import describe
 from bothends.message import Message
 from bothends.outbox import Outbox
 from bothends.stores import Store
-from bothends.stores.common.requests import add_request, ask_again
+from bothends.stores.common.requests import ASK, add_request, ask_again, record_call
 from bothends.stores.steps import Steps
 
 __all__ = ["Request"]
@@ -71,6 +80,11 @@ class Request:
         self.in_handler = run is not None and not run.over
         if run is not None and self.in_handler:
             self._check_handler(run.begun, run.waiting(), has_id=id is not None)
+        self._run = asking if (asking := ASKING.get()) is not None and not asking.is_over() else None
+        if self._run is not None:
+            self._run.names.append(ASK + self.id)  # first, so that a timeout either sees the request or prevents it
+            if not self._run.is_current():
+                raise StoreUnavailable("this run was given up, as after its timeout or at a stop, and may send no request")
         self.ended: Future[Reply | None] = Future()
         """Gets the reply, or None at the deadline."""
         self.ended.set_running_or_notify_cancel()
@@ -99,12 +113,28 @@ class Request:
         digest = key_digest(self._row.key, self._row.topic, id=self.id)
         deadline = yield from add_request(store.admin, self.source, self.id, **values, key_digest=digest)
         if deadline is None:
-            return (yield from ask_again(store.admin, self.source, self.id, **values))
+            stored = yield from ask_again(store.admin, self.source, self.id, **values)
+            yield from self.record(store, stored)
+            return stored
+        yield from self.record(store, None, is_new=True)
         deadline = (datetime.fromisoformat(deadline) + timedelta(seconds=ahead_s)).isoformat()
         headers = [*self._headers, (DEADLINE, deadline.encode())] if self._expires else self._headers
         dialect: Any = store.dialect.name
         yield from self._outbox._group(dialect).add([replace(self._row, headers=headers)])
         return None
+
+    def record(self, store: Store, reply: Reply | None, *, is_new: bool = False) -> Steps[None]:
+        """Alone or inside. Tells the message whose handler asks what is known of the outcome."""
+        if (run := self._run) is not None and self._is_in_database_of(run, store):
+            yield from record_call(store.admin, run.message._replace(name=ASK + self.id), run.key_digest, reply, is_new=is_new)
+
+    def _is_in_database_of(self, run: RunRequests, store: Store) -> bool:
+        return self._outbox.service == run.service or (store.url, store.schema) == (run.store.url, run.store.schema)
+
+    def note_outage(self, store: Store, timeout: ReplyTimeout) -> None:
+        """Notes that the request has timed out because ``store`` did not work."""
+        if self._run is not None and self._is_in_database_of(self._run, store):
+            self._run.outage = timeout
 
     def answer(self, reply: Reply | None, trouble: str = "") -> Any:
         """Returns the answer in ``reply``. Raises ReplyTimeout, RequestFailed and Undecodable."""

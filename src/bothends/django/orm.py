@@ -23,7 +23,8 @@ from bothends.handling.running.handler_scope import HandlerScope
 from bothends.handling.running.orm import Orm
 from bothends.service import Consumer, name_of
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.django_connections import forget_session, is_behind_pooler, lent, typed
+from bothends.stores.django_connections import alias_of, forget_session, is_behind_pooler, lent, typed
+from bothends.stores.faults import StoreFault, fault_of, within
 from bothends.stores.guard import Guard
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -239,6 +240,10 @@ class DjangoOrm(Orm):
                     self._clean.restore()
 
         return run
+
+    def shows_outage(self, error: BaseException) -> bool:
+        faults = (one for one in within(error) if fault_of(one) is StoreFault.UNAVAILABLE)
+        return self.in_worker and any(alias_of(one) == self._alias for one in faults)
 
     def own(self, scope: HandlerScope, work: Callable[[AdminSteps], Steps[T]]) -> T:
         """Runs statements on those tables of bothends that the project reads through Django."""

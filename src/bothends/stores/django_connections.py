@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sqlite3
 from functools import cache
+from traceback import walk_tb
 from types import SimpleNamespace
 from typing import Any, Literal, cast
 from urllib.parse import quote, urlencode
@@ -18,6 +19,7 @@ from bothends.stores.steps import Result, Sql, pyformat
 
 __all__ = [
     "DjangoExecutor",
+    "alias_of",
     "dialect_of",
     "forget_session",
     "in_transaction",
@@ -103,6 +105,16 @@ def is_left_open(wrapper: Any) -> bool:
     if wrapper.vendor == "sqlite":
         return bool(driver.in_transaction)
     return bool(wrapper.in_atomic_block or not wrapper.autocommit)
+
+
+def alias_of(error: BaseException) -> str | None:
+    """Returns the alias of the connection that has raised an error of Django's, unless it is the worker's. The error does not
+    name it, but has passed through the ``DatabaseErrorWrapper`` of that connection."""
+    for frame, _ in walk_tb(error.__traceback__):
+        if frame.f_code.co_qualname == "DatabaseErrorWrapper.__exit__":
+            wrapper = frame.f_locals["self"].wrapper
+            return None if isinstance(wrapper, _Lent) else str(wrapper.alias)
+    return None
 
 
 class DjangoExecutor:

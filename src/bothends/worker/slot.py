@@ -18,7 +18,7 @@ from bothends.errors import RegistryError, StoreUnavailable
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Commands, Released
+from bothends.handling.transactions.commands import Commands, Control, ExtraConnectionFailed, Released
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery, read_envelope, with_body
 from bothends.handling.transactions.key_retry import KeyRetry
@@ -180,11 +180,15 @@ class Slot:
         failures = 0
         registry = self._config.registry
         released = ""
+        lacks_connection = False
         while True:
             try:
                 if self._abandoned_session is not None:
                     yield self._end_abandoned_session(self._abandoned_session)
                     self._abandoned_session = None
+                if lacks_connection:  # else the handler would repeat all that it does before its first statement
+                    yield _try_extra_connection()
+                    lacks_connection = False
                 yield from self._execute_unless_suspect_runs(transaction)
                 outages.back(self._config.store.url, self._outage_reporter)
                 if registry is not None:
@@ -197,6 +201,7 @@ class Slot:
                 if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
                     break  # a stop closes a connection that waits, which is no outage
                 failures += 1
+                lacks_connection |= isinstance(error, ExtraConnectionFailed)
                 in_a_run = transaction.discarded_runs.lost(error)
                 log_discarded_runs(self._shared, transaction)
                 # If only the run's own connection is lost, the next try succeeds.
@@ -274,6 +279,10 @@ class Slot:
 def _only_connect() -> Commands[None]:
     """Gives no command. A runner connects before it asks for the first."""
     yield from ()
+
+
+def _try_extra_connection() -> Commands[None]:
+    yield Control.CONNECT
 
 
 def _describe_without_message_data(error: Exception) -> str:

@@ -18,7 +18,7 @@ from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.missing_awaits import WatchedContext
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.runner_core import RunnerCore
-from bothends.handling.transactions.commands import Command, Commands, HandlerCall, Released
+from bothends.handling.transactions.commands import Command, Commands, ExtraConnectionFailed, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import AsyncConnection, TransactionIs
 from bothends.stores.guard import Guard
@@ -79,7 +79,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         try:
             await self.connect()
             await _await_step_by_step(drive_async(commands, self.perform), self._measure_cpu_time)
-        except Released:
+        except (Released, ExtraConnectionFailed):
             raise
         except BaseException:
             if self.config.store.dialect.has_server:

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Protocol, cast
 
 from msgspec.structs import asdict
 
+from bothends.asking.run_requests import ASKING, RunRequests
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
 from bothends.codecs.timer_calls import TimerCall
 from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
@@ -30,6 +31,7 @@ from bothends.ids import derived_id
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import StoreFault, cannot_work, fault_of
 from bothends.stores.guard import too_late
+from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Calls, Executor, Sql, Steps
 from bothends.telemetry import traces
 from bothends.timers import Timers, cancel_on, set_on
@@ -64,6 +66,7 @@ class HandlerScope:
     """An error that fails the run even if the handler catches it: that of ``begin``, an outage, or an unknown outcome."""
     over = False
     """Set after the handler has returned, so that tasks it has left running cannot write in another message's transaction."""
+    requests: RunRequests | None = None
     _replied = False
 
     def __init__(
@@ -256,7 +259,11 @@ class EffectsScope(HandlerScope):
             timeout_s=config.consumer.timeout_s,
             waiting=config.waiting_calls,
             retains_doubt=bool(config.consumer.on_dead_handlers),
-            key_digest=digest_keys(delivery),
+            key_digest=(digest := digest_keys(delivery)),
+        )
+        message = EffectKey(config.number, *delivery.name, "")
+        self.requests = RunRequests(
+            config.store, config.consumer.service.name, message, digest, lambda: self.over, runner.permit.may_commit
         )
         delivery.unknown = self._effects.unknown
         delivery.calls = self._effects.calls
@@ -354,7 +361,12 @@ class EffectsScope(HandlerScope):
 
     def _execute_once_step(self, wanted: Sql | Pause | Callable[[], Any]) -> Calls[Any]:
         if not isinstance(wanted, Sql):
-            return (yield partial(self.runner.pause, wanted.seconds) if isinstance(wanted, Pause) else wanted)
+            asking = ASKING.get()
+            ASKING.set(None)
+            try:
+                return (yield partial(self.runner.pause, wanted.seconds) if isinstance(wanted, Pause) else wanted)
+            finally:
+                ASKING.set(asking)
         running = RUNNING.get()
         RUNNING.set(None)  # a call that ends after its handler has failed must still store its result
         try:

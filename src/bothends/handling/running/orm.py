@@ -51,6 +51,10 @@ class Orm:
         """Returns what to call in place of a handler and its middleware. With ``effects=True`` it begins before ``enter``."""
         return call
 
+    def shows_outage(self, error: BaseException) -> bool:
+        """Returns whether the error says that a connection which the ORM opens itself to the consumer's database has failed."""
+        return False
+
     def restore(self) -> Done:
         """Repeats the settings of ``attach``, after the worker has reset those of a handler. The transaction is open."""
         return None

@@ -12,7 +12,7 @@ from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.runner_core import RunnerCore
-from bothends.handling.transactions.commands import Abandoned, Command, Commands, HandlerCall, Released
+from bothends.handling.transactions.commands import Abandoned, Command, Commands, ExtraConnectionFailed, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import Connection
 from bothends.stores.guard import Guard
@@ -30,14 +30,13 @@ class Runner(RunnerCore[Connection]):
     def drive(self, commands: Commands[None]) -> None:
         """Carries out ``commands``. Raises StoreUnavailable, Released, Abandoned.
 
-        With a server, any error but Released closes the connection. A transaction may be open on
-        it, or a handler may have left it in a state (``SET ROLE``, a pipeline) in which the worker's statements
-        fail.
+        With a server, any error but Released and ExtraConnectionFailed closes the connection. A transaction may be open on
+        it, or a handler may have left it in a state (``SET ROLE``, a pipeline) in which the worker's statements fail.
         """
         try:
             self.connect()
             drive(commands, self.perform)
-        except Released:
+        except (Released, ExtraConnectionFailed):
             raise
         except BaseException:
             if self.config.store.dialect.has_server:

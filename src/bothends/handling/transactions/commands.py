@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct, field
 
-from bothends.errors import BothendsError
+from bothends.errors import BothendsError, StoreUnavailable
 from bothends.stores.connection import TransactionIs
 from bothends.stores.steps import Sql, Steps
 
@@ -28,6 +28,7 @@ __all__ = [
     "Commit",
     "Control",
     "Exclusive",
+    "ExtraConnectionFailed",
     "HandlerCall",
     "HandlerResult",
     "Lapse",
@@ -54,6 +55,13 @@ class Control(enum.Enum):
     begun may outlast its partition."""
     SHARED = "shared"
     """Lets other runs go on after ``Exclusive``."""
+    CONNECT = "connect"
+    """Opens and closes one more connection. Raises ``ExtraConnectionFailed``."""
+
+
+class ExtraConnectionFailed(StoreUnavailable):
+    """The consumer's database has refused or lost a connection that a run uses beside the worker's: Django's own, or that of
+    ``ask``. The worker's connection may still work, so it stays open."""
 
 
 class Turn(enum.Enum):

@@ -12,6 +12,9 @@ from bothends.handling.transactions.delivery import Delivery
 __all__ = ["Excuses"]
 
 _REMEMBERED_MAX = 10_000
+LOST_CONNECTIONS_MAX = 5
+"""Runs of one attempt that may lose a connection. The database accepted connections before each of them, so a run that loses
+yet another probably breaks it itself."""
 
 
 class Excuses:
@@ -19,6 +22,16 @@ class Excuses:
 
     def __init__(self) -> None:
         self._by_name: dict[Name, tuple[int, bool]] = {}
+        self._lost_connections: dict[Name, int] = {}
+
+    def excuse_lost_connection(self, name: Name) -> bool:
+        """Counts a run that has lost a connection to the consumer's database. Returns whether that is taken for an outage."""
+        if len(self._lost_connections) >= _REMEMBERED_MAX:
+            self._lost_connections.clear()
+        count = self._lost_connections.pop(name, 0) + 1
+        if count <= LOST_CONNECTIONS_MAX:
+            self._lost_connections[name] = count
+        return count <= LOST_CONNECTIONS_MAX
 
     def save(self, delivery: Delivery) -> None:
         if delivery.contentions or delivery.timeout_excused:

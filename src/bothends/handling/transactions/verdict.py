@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_error
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable, Unavailable
-from bothends.handling.transactions.commands import HandlerResult, Released, Superseded
+from bothends.handling.transactions.commands import ExtraConnectionFailed, HandlerResult, Released, Superseded
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
 from bothends.stores.faults import (
@@ -122,6 +122,8 @@ def verdict(
         return PipelineFailed(error or PipelineGivenUp("a handler has ended or failed the transaction"))
     if run.ended_by_handler or (error is not None and sqlstate_of(error) == TRANSACTION_ENDED):
         return failed(error if isinstance(error, HandlerEndedTransaction) else _build_ended_by_handler_error(error))
+    if isinstance(error, ExtraConnectionFailed):
+        return error
     error = own or _find_hidden_cause(run) or error
     fault = fault_within(error) if error is not None else None
     if not run.usable:

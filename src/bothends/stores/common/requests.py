@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bothends.codecs import erased
-from bothends.codecs.requests import FAILED, Reply
+from bothends.codecs.json import codec_for
+from bothends.codecs.requests import FAILED, Failed, Reply
 from bothends.errors import PayloadConflict
 from bothends.stores.dialect import SqlTexts
+from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Steps
 
-__all__ = ["add_request", "ask_again", "ended_requests", "record_reply"]
+__all__ = ["ASK", "add_request", "ask_again", "ended_requests", "record_call", "record_reply"]
 
+ASK = "(ask) "
+"""In ``effects``, the name of a handler's request is this and its id."""
+_STATES = {"no_reply": "completed", "expired": "refused", "dropped": "refused", "discarded": "refused"}
+"""The failures that say whether a request was carried out."""
 _ONE = "where id = :id and source = :source"
 
 
@@ -61,6 +67,26 @@ def ended_requests(texts: SqlTexts, source: str, ids: Sequence[str]) -> Steps[di
         ids=texts.values(ids),
     )
     return {id: Reply(kind, version, bytes(body)) if in_time else None for id, in_time, kind, version, body in found.rows}
+
+
+def record_call(texts: SqlTexts, call: EffectKey, key_digest: bytes, reply: Reply | None, *, is_new: bool) -> Steps[None]:
+    """Alone or inside. Records a handler's request among the outside calls of its message. Its outcome is unknown until a
+    reply or an operator says otherwise."""
+    state = "unknown" if is_new else None
+    if reply is not None and reply.type != FAILED:
+        state = "completed"
+    elif reply is not None and not (failed := codec_for(Failed).decode(reply.body)).is_of_dead_letter:
+        state = _STATES.get(failed.reason)
+    yield from texts.upsert(
+        "insert into {s}.effects as e (consumer, source, message_id, name, state, key, key_digest) "
+        "values (:consumer, :source, :message_id, :name, :state, :id, :key_digest)",
+        unique="consumer, message_id, source, name",
+        update="state = excluded.state, changed_at = {now}" if state else "state = e.state",
+        **call._asdict(),
+        state=state or "unknown",
+        id=call.name.removeprefix(ASK),
+        key_digest=key_digest,
+    )
 
 
 def record_reply(texts: SqlTexts, source: str, id: str, reply: Reply) -> Steps[bool]:

@@ -96,13 +96,15 @@ _LETTERS = _limited(
 )
 # The record of an outside call must outlive its message's inbox row: otherwise a later copy would make the call again.
 # An unsettled message may lack that row: a dead or parked one if its consumer has no inbox, and one whose worker was killed.
+# An unanswered request needs no operator's decision, since a handler may go on without the reply.
 # Not NOT EXISTS: PostgreSQL might read the whole inbox for each batch.
 _EFFECTS = _limited(
     "effects",
     "consumer, message_id, source, name",
     _OF_SERVICE
     + """
-    and e.changed_at < {ago:keep_s} and coalesce(e.state in ('completed', 'refused', 'not_sent'), false)
+    and e.changed_at < {ago:keep_s}
+    and coalesce(e.state in ('completed', 'refused', 'not_sent') or e.name like '(ask) %', false)
     and coalesce(
         (select false from {s}.inbox i where i.consumer = e.consumer and i.id = e.message_id and i.source = e.source),
         (select false from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
