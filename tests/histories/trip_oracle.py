@@ -60,12 +60,16 @@ def _uneven(world):
 
 
 def _is_even(trip, rows):
-    """Returns whether it has ended with all its effects, or with each command that it has sent carried out and undone."""
+    """Returns whether it has ended with all its effects, or with each command that it has sent carried out and undone.
+    A car that has timed out may have been withdrawn instead."""
     if not trip.ends:
         return False
     labels = [label_of(trip.key, part) for part in PARTS]
     if trip.outcome == "finished":
         return all(rows[label, "book"] and not rows[label, "unbook"] for label in labels)
+    car = label_of(trip.key, "car")
+    if trip.outcome == "TimedOut" and not (rows[car, "book"] or rows[car, "unbook"]):
+        labels.remove(car)
     return all(rows[label, "book"] and rows[label, "unbook"] for label in labels if label in trip.sent)
 
 

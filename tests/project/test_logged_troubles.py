@@ -60,7 +60,6 @@ FINDINGS = {
     "topic_made_anew": "topic_lost",
     "topic_not_created": "topic_unavailable",
     "topic_unavailable": "topic_unavailable",
-    "saga_replies_left": "saga_stuck",
 }
 """The kinds of findings that show what a line tells, if it lasts."""
 PASSING = {
@@ -92,6 +91,7 @@ PASSING = {
     "run_discarded",
     "run_failed",
     "slot_recreated",
+    "step_withdrawn",
     "stopped",
 }
 """Warnings about one moment, after which the work goes on."""

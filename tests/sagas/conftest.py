@@ -52,11 +52,14 @@ class World:
         publisher.close(HANG_S)
         self.settle()
 
-    def steps(self, key="t"):
+    def rows(self):
         store = open_store(self.url)
         with closing(store.connect()) as connection:
             rows = connection.execute(store.admin.sql(f"select {COLUMNS} from {{s}}.sagas")).rows
-        [row] = [one for one in map(row_of, rows) if one.key == key]
+        return list(map(row_of, rows))
+
+    def steps(self, key="t"):
+        [row] = [one for one in self.rows() if one.key == key]
         return row.record.instance.steps
 
     @property

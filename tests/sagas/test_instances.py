@@ -43,8 +43,8 @@ def test_a_dead_command_undoes_the_others_newest_first(world):
 def test_an_early_event_waits_for_the_start_and_a_second_start_is_ignored(world, caplog):
     world.deploy().add(Cancelled("t"))
     assert world.ended == []
-    world.add(Wanted("t", "a"), Wanted("t", "b"))
-    assert (world.ended, world.h.published(Book)) == (["Cancelled"], [Book("a")])
+    world.add(Wanted("t", "a"), Wanted("u", "b"), Wanted("u", "c"))
+    assert (world.ended, world.h.published(Book), world.h.dead) == (["Cancelled"], [Book("a"), Book("b")], [])
     assert "saga_event_ignored" in caplog.text
 
 

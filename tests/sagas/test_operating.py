@@ -130,7 +130,7 @@ def test_an_instance_stays_while_a_dead_start_could_begin_it_again(world, bothen
     bothends("dead", "redrive", "--consumer", "travel.trips", "--yes")
     bothends("purge", "--yes")
     world.settle()
-    assert (world.h.dead, [step.status for step in world.steps()]) == ([], ["done"])
+    assert ([one.reason for one in world.h.dead], [step.status for step in world.steps()]) == (["saga_ended"], ["done"])
 
 
 def test_the_instances_of_a_former_saga_are_erased_and_purged(world, bothends):

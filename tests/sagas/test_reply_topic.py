@@ -40,13 +40,15 @@ def test_a_new_topic_is_refused_while_an_old_worker_can_send_steps(world):
         start_worker(world, "tidy.replies")
 
 
-def test_going_back_to_a_former_topic_is_allowed_with_a_warning(world, caplog, monkeypatch):
+def test_going_back_to_a_former_topic_is_refused_until_its_steps_are_answered(world, monkeypatch):
     monkeypatch.setattr("bothends.worker.reply_topics.WORKER_GONE_S", -1)
     start_worker(world.deploy(), None)
     start_worker(world, "tidy.replies")
     world.add(Wanted("t", "a"))
+    with pytest.raises(ConfigError, match=r"1 open instance.*replies='tidy.replies'"):
+        start_worker(world, None)
+    world.answer(Book("a"), Booked())
     start_worker(world, None)
-    assert "saga_replies_left" in caplog.text
 
 
 def test_a_detached_copy_may_leave_the_topic_of_its_original(world):

@@ -71,12 +71,14 @@ def abort(e, s):
     s.abort(Ended(s.key, type(e).__name__))
 
 
-def declare(*, start=start, booked=join, failed=abort, cancelled=abort, state=Trip, samples=None, replies=None):
+def declare(*, start=start, booked=join, failed=abort, cancelled=abort, state=Trip, samples=None, again=None, **options):
     service = Service("travel", redact=["email"])
     retry = Retry(attempts=3, first_s=60, cap_s=60)
-    saga = service.saga("trips", state=state, key="trip", owner="team", retry=retry, inbox_keep=720 * HOUR, replies=replies)
+    saga = service.saga("trips", state=state, key="trip", owner="team", retry=retry, inbox_keep=720 * HOUR, **options)
     saga.step(Book, done=Booked, refused=Full)
     saga.starts(Wanted)(start)
+    if again is not None:
+        saga.on(Wanted)(again)
     saga.on(Booked)(booked)
     saga.on(Full, StepFailed, TimedOut)(failed)
     saga.on(Cancelled)(cancelled)

@@ -29,10 +29,10 @@ _AMQP_NAME_MAX = 255
 _ID_MAX = 1_024
 
 
-def is_over(asked: Mapping[str, bytes], now: str) -> bool:
+def is_over(asked: Mapping[str, bytes], now: str, header: str = DEADLINE) -> bool:
     """Returns whether a request with the headers ``asked`` has a deadline before ``now`` (RFC 3339)."""
     try:
-        return datetime.fromisoformat(asked.get(DEADLINE, b"").decode()) < datetime.fromisoformat(now)
+        return datetime.fromisoformat(asked.get(header, b"").decode()) < datetime.fromisoformat(now)
     except (ValueError, TypeError):  # no time with a time zone
         return False
 

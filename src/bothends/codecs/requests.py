@@ -19,6 +19,8 @@ __all__ = [
     "REQUEST_SOURCE",
     "TO_QUEUES",
     "WAITING",
+    "WITHDRAWN",
+    "WITHDRAW_AFTER",
     "Failed",
     "Reply",
     "dead_letter_failure",
@@ -31,6 +33,8 @@ REPLY_TO = "ce_replyto"
 """In a request: the topic for the reply, or ``queue:NAME`` for a queue of RabbitMQ."""
 DEADLINE = "ce_deadline"
 """In a request: the time (RFC 3339) after which it must not be begun."""
+WITHDRAW_AFTER = "ce_withdrawafter"
+"""In a saga's step that has an undo: the time (RFC 3339) after which it is withdrawn if it is not begun."""
 WAITING = "ce_waiting"
 """In a request that a handler sends: the commands whose consumers wait for it, as a JSON list."""
 REQUEST_ID, REQUEST_SOURCE = "ce_requestid", "ce_requestsource"
@@ -57,6 +61,11 @@ class Failed(msgspec.Struct):
         """Whether the receiver's handler has failed. It may then have chosen any ``reason``, and have had any effect. Receivers
         of all releases send these texts, so they must not change."""
         return self.error in (_HIDDEN_ERROR, DISCARDED_LETTER) or self.error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER
+
+
+WITHDRAWN = Failed("dropped", "its deadline had passed before it began, so it was withdrawn and not carried out")
+"""The reply to a withdrawn step. Sagas recognise its text, which must not change. For a saga of 0.3.0, this reason also
+means that the step will never be carried out."""
 
 
 class Reply(NamedTuple):

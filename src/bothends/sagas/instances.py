@@ -141,7 +141,7 @@ class Instances:
         except Exception as error:
             raise Refused(f"the saga's handler raises {type(error).__name__}; `bothends sagas check` shows where") from error
         change.note = "by an operator"
-        made = record_change(saga, row, change, "", self._receiver.declared.service.outbox._row)
+        made = record_change(saga, row, change, "", self._receiver.declared.service.outbox._row, row.started_s + row.age_s)
         yield from save(self._admin, [row])
         if made:
             yield from self._receiver.outbox.add(made)

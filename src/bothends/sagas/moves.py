@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from bothends.codecs.requests import Failed
+from bothends.codecs.requests import WITHDRAWN, Failed
 from bothends.core.sagas import Instance, Packed, Step
 from bothends.errors import ConfigError
 from bothends.events import describe
@@ -67,6 +67,8 @@ class Moves:
                 f"saga {saga.name} handles no event {type(event).__qualname__}, of which it has a sample; add a handler, or if "
                 f"it is an answer, give it to saga.sample_answers(...)"
             )
+        if not saga.is_own(event):
+            raise ConfigError(f"saga {saga.name}: accepts= refuses its sample of {type(event).__qualname__}; give another")
         if saga.key_of(event) != key and isinstance(saga.key, str) and saga.key in inspect.signature(type(event)).parameters:
             return _build(type(event), event, {saga.key: type(getattr(event, saga.key))(key)})
         return event
@@ -85,6 +87,8 @@ class Moves:
                 yield Move(f"{step.name} is carried out, and its receiver does not reply", Answer(step, CARRIED_OUT))
                 if step.due_s is not None:
                     yield Move(f"{step.name} times out", Due(step.name))
+                if step.due_s is not None and step.undo is not None:
+                    yield Move(f"{step.name} is withdrawn by its receiver", Answer(step, WITHDRAWN))
         for wait in instance.waits:
             if wait.due_s is not None:
                 yield Move(f"the wait for {' or '.join(wait.types)} times out", Due(wait.name))
@@ -98,6 +102,12 @@ class Moves:
             for event in self._events[number] if self._saga.samples[number].after in sent else ():
                 if type(event) in self._saga.handlers:
                     yield Move(f"{type(event).__qualname__} comes", Event(event), number)
+
+    def late_starts(self, node: Node) -> Iterator[Move]:
+        """Yields the only events that reach a handler after the end."""
+        for move in self.events(node):
+            if isinstance(move.signal, Event) and type(move.signal.value) in self._saga.starts:
+                yield move._replace(text=f"{move.text} after the end")
 
     def _settle_one_step(self, instance: Instance) -> Iterator[Move]:
         unsettled = [step for step in instance.steps if step.is_unsettled]

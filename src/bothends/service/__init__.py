@@ -616,6 +616,7 @@ class Service:
         *,
         state: type[E],
         key: str | Callable[[Any], object],
+        accepts: Callable[[Any], bool] | None = None,
         replies: str | None = None,
         owner: str | None = None,
         runbook: str | None = None,
@@ -632,6 +633,8 @@ class Service:
         Args:
             state: A dataclass, Struct or pydantic model whose fields have defaults. With ``@event`` it has versions.
             key: The attribute by which its events name their instance, or a function of the event that returns it.
+            accepts: A pure function that returns False for an event that is not the saga's own. Such an event is skipped
+                before its key is read. By default the saga accepts all events of the classes that it handles.
             replies: Its own topic for answers and deadlines. By default ``<service>.<name>.replies``. With ``aliases`` it is
                 required, since open steps are answered in the old one.
 
@@ -643,7 +646,7 @@ class Service:
         check_consumer_name(name)
         if aliases and replies is None:
             raise ConfigError(f"saga {name}: open steps are answered in its old topic; write replies='SERVICE.OLD.replies'")
-        definition = define(self.name, name, state, key, replies)
+        definition = define(self.name, name, state, key, replies, accepts)
         if definition.replies in (self.replies, *(one.own_topic for one in self.consumers.values())):
             raise ConfigError(f"saga {name}: {definition.replies} has the answers of others; give it a topic of its own")
         consumer = self.consumer(

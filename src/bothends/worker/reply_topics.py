@@ -6,21 +6,16 @@ from bothends.codecs.requests import is_reply_topic
 from bothends.core.display import amount
 from bothends.errors import ConfigError
 from bothends.service import Consumer
-from bothends.stores.consumer_history import reading_history
 from bothends.stores.consumers import WORKER_GONE_S, Recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.saga_rows import count_open
 from bothends.stores.steps import Steps
-from bothends.telemetry import logs
 
 __all__ = ["check_reply_topic"]
 
-_log = logs.get("worker")
-
 
 def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: Recorded) -> Steps[None]:
-    """Raises ConfigError. ``own`` is the consumer's row before this start. Going back to a former topic only gives a warning,
-    since that is how to get the answers which were left there."""
+    """Raises ConfigError. ``own`` is the consumer's row before this start."""
     left = [topic for topic in own.topics if is_reply_topic(topic) and topic not in consumer.topics]
     if not left or consumer.own_topic in own.topics:
         return
@@ -30,15 +25,7 @@ def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: Recorded) -> S
         why = "a live worker"
     else:
         return
-    if consumer.own_topic not in (yield from reading_history(admin, own.id)).topics:
-        raise ConfigError(
-            f"saga {consumer.name} has {why}, whose answers nobody would read; declare it with replies={left[0]!r}. To change "
-            f"that, wait until `bothends sagas list` shows none, and stop its workers for {WORKER_GONE_S:.0f} seconds"
-        )
-    _log.warning(
-        "saga_replies_left",
-        consumer=consumer.name,
-        topic=left[0],
-        effect="answers in that topic are not read any more",
-        do="settle their steps with `bothends sagas resolve`",
+    raise ConfigError(
+        f"saga {consumer.name} has {why}, whose answers nobody would read; declare it with replies={left[0]!r}. To change "
+        f"that, wait until `bothends sagas list` shows none, and stop its workers for {WORKER_GONE_S:.0f} seconds"
     )

@@ -115,8 +115,8 @@ EXPIRED = Handler(
 )
 
 
-def has_deadline(delivery: Delivery) -> bool:
-    return delivery.handler is not None and delivery.handler.event.command and DEADLINE in dict(delivery.record.headers)
+def has_deadline(delivery: Delivery, header: str = DEADLINE) -> bool:
+    return delivery.handler is not None and delivery.handler.event.command and header in dict(delivery.record.headers)
 
 
 def has_missed_deadline(config: ConsumerView, delivery: Delivery) -> Steps[bool]:

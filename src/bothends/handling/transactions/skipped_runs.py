@@ -2,20 +2,28 @@
 
 Such a message gets a substitute handler with ``skips_run=True``, which only settles it. The gates never see it, so it takes no
 slot of a limit, waits for no outage, and tells a circuit nothing. It still waits behind earlier messages of its key.
+A saga's step is withdrawn in this way if it is not begun at its deadline. It is never undone then, so it runs in case of doubt.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
 
 from bothends.asking.reply_rows import is_over
+from bothends.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import EXPIRED, has_deadline, has_missed_deadline
 from bothends.service import Handler
+from bothends.stores.common.begun import WaitingMessage, count_runs, record_withdrawals, select_not_begun
 from bothends.stores.steps import Steps
+from bothends.telemetry import logs
 
-__all__ = ["needs_run", "skip_needless_runs", "skip_run"]
+__all__ = ["count_step_runs", "needs_run", "skip_needless_runs", "skip_run"]
+
+_log = logs.get("worker")
 
 
 def needs_run(delivery: Delivery) -> bool:
@@ -36,3 +44,48 @@ def skip_needless_runs(config: ConsumerView, deliveries: Sequence[Delivery]) -> 
             is_late = has_deadline(delivery) and is_over(dict(delivery.record.headers), config.now())
             if is_late and (not delivery.effects or (yield from has_missed_deadline(config, delivery))):
                 skip_run(delivery, EXPIRED)
+        yield from _withdraw_late_steps(config, deliveries)
+
+
+def count_step_runs(config: ConsumerView, part: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
+    """Alone, right before the runs. Counts one for each step that could be withdrawn later, and returns their names. A step
+    whose withdrawal is stored already, as by a worker with another copy of it, is withdrawn instead."""
+    steps = _select_withdrawable(config, part)
+    counted = yield from count_runs(config.store, config.number, {one.name for one in steps})
+    for delivery in steps:
+        if delivery.name not in counted:
+            skip_run(delivery, _WITHDRAWAL)
+    return counted
+
+
+def _withdraw_late_steps(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
+    steps = _select_withdrawable(config, deliveries)
+    late = [one for one in steps if is_over(dict(one.record.headers), config.now(), WITHDRAW_AFTER)]
+    not_begun = yield from select_not_begun(config.store, config.number, map(_as_waiting, late))
+    withdrawn = yield from record_withdrawals(config.store, config.number, not_begun)
+    for delivery in late:
+        if delivery.name in withdrawn:
+            skip_run(delivery, _WITHDRAWAL)
+
+
+def _select_withdrawable(config: ConsumerView, deliveries: Sequence[Delivery]) -> list[Delivery]:
+    """Returns the steps that know of no run. A resent copy is left out, since it may have run long ago."""
+    steps = [one for one in deliveries if needs_run(one) and has_deadline(one, WITHDRAW_AFTER)]
+    return [one for one in steps if not (one.resent is not None or one.doubtful_runs or _as_waiting(one).has_run)]
+
+
+def _as_waiting(delivery: Delivery) -> WaitingMessage:
+    redrives = 0 if delivery.stored is None else delivery.stored.redrives
+    return WaitingMessage(delivery.name, delivery.history, delivery.crashes, redrives)
+
+
+def _reply_withdrawn(_: object, ctx: Any) -> None:
+    _log.warning(
+        "step_withdrawn",
+        effect="its saga's deadline has passed, so it is not carried out",
+        do="if this consumer has no lag and no waiting messages, compare the clocks of its database and the saga's",
+    )
+    ctx.reply(WITHDRAWN)
+
+
+_WITHDRAWAL = replace(EXPIRED, function=_reply_withdrawn)

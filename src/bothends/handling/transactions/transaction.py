@@ -27,7 +27,7 @@ from bothends.handling.transactions.commands import (
     commit_with,
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.crash_suspects import CrashSuspect
+from bothends.handling.transactions.crash_suspects import CrashSuspect, Name
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRuns
 from bothends.handling.transactions.gates import Passage, TooLate
@@ -36,7 +36,7 @@ from bothends.handling.transactions.on_dead import note_unanswered_commit, resum
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.replies import EXPIRED, has_missed_deadline
 from bothends.handling.transactions.sequences import find_out_of_sequence
-from bothends.handling.transactions.skipped_runs import skip_needless_runs, skip_run
+from bothends.handling.transactions.skipped_runs import count_step_runs, skip_needless_runs, skip_run
 from bothends.handling.transactions.start_marker import StartMarker
 from bothends.handling.transactions.verdict import (
     Contended,
@@ -46,6 +46,7 @@ from bothends.handling.transactions.verdict import (
     verdict_after_effects,
     verdict_at_commit,
 )
+from bothends.stores.common.begun import uncount_runs
 from bothends.stores.connection import CommitRefused
 from bothends.stores.faults import sqlstate_of, within
 from bothends.stores.inbox_types import StartMarkerGone
@@ -76,6 +77,8 @@ class HandlerTransaction(ABC):
         """Set if the messages of the current transaction have to pass gates."""
         self._judged_suspects: set[Delivery] = set()
         """The crash suspects that were judged ahead of the gates."""
+        self._counted_steps: set[Name] = set()
+        """The saga steps for which the current transaction has counted a run. Those without an effect are uncounted."""
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
         """Notes that the run of ``culprits`` was abandoned. The thread that takes over calls this, and then ``commands``."""
@@ -156,6 +159,7 @@ class HandlerTransaction(ABC):
             part = part[:1]  # a failure counts as a success would, or a slow handler's attempts might never run out
         suspect = self._suspect = self.config.suspects.get(head.name) if head.waiting is None else None
         self.calls.reset(part)
+        self._counted_steps = set()
         try:
             yield from self._prepare_runs(part, suspect)
             yield from self._handle_if_confirmed(part)
@@ -196,6 +200,8 @@ class HandlerTransaction(ABC):
             if head.outcome is not None:
                 yield from execute_bookkeeping(self.marker.delete())  # a duplicate's COMMIT leaves it
                 yield from execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
+        if unused := self._counted_steps and self._counted_steps - {one.name for one in part if one.doubtful_runs}:
+            yield from execute_bookkeeping(uncount_runs(self.config.store, self.config.number, unused))
         if self.config.outages.is_active():
             runs = [delivery for delivery in part if delivery.handler is None or not delivery.handler.skips_run]
             yield from self.config.outages.note_successes(self.config, runs)
@@ -222,6 +228,8 @@ class HandlerTransaction(ABC):
         """Carries out the transaction, with those messages that the gates still let pass."""
         if self._passage is not None and self.marker.id is not None:
             part = yield from execute_bookkeeping(self._passage.confirm(part, self.marker.id))
+        if self.config.consumer.commands:
+            self._counted_steps = yield from execute_bookkeeping(count_step_runs(self.config, part))
         if part and part[0].effects and part[0].is_runnable:
             yield from self._call_effects_handler(part[0])
         elif part:

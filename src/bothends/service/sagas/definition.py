@@ -70,6 +70,7 @@ class Definition:
     key: str | Callable[[Any], object]
     replies: str
     """The topic of its answers and deadlines."""
+    accepts: Callable[[Any], bool] | None = None
     messages: dict[str, EventType] = field(default_factory=dict)
     """Its events and answers, by type."""
     steps: dict[str, StepType] = field(default_factory=dict)
@@ -104,6 +105,13 @@ class Definition:
         """Raises ConfigError for what only the whole declaration shows."""
         self.topics()
         check_upcasters(self.state)
+
+    def is_own(self, event: object) -> bool:
+        """Raises ConfigError if the filter returns no bool, since a forgotten ``return`` would drop every event."""
+        result = True if self.accepts is None else self.accepts(event)
+        if not isinstance(result, bool):
+            raise ConfigError(f"saga {self.name}: accepts= has returned a {type(result).__qualname__}; return True or False")
+        return result
 
     def key_of(self, event: object) -> str:
         """Raises Permanent if the event names no instance."""

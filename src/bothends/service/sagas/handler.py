@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -11,8 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.codecs.requests import REPLY_TO
+from bothends.codecs.requests import REPLY_TO, WITHDRAW_AFTER
 from bothends.core.sagas import Entry, Instance, instance_of, message_id
+from bothends.core.times import rfc3339
 from bothends.errors import InvalidEvent, Transient
 from bothends.events import event
 from bothends.ids import instance_id, saga_event_id
@@ -65,7 +67,8 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
     rows = {row.key: row for row in by_id + by_key}
     scope.delivery.may_quote(body for row in rows.values() for body in _list_stored(saga, row.record.instance))
     changed: dict[str, SagaRow] = {}
-    ignored = []
+    ignored = [] if arrivals else ["ignored: the saga does not accept it"]
+    unix_s = datetime.fromisoformat(config.now()).timestamp()
     for value, message, key, id in arrivals:
         signal: Signal
         if key is None:
@@ -86,18 +89,18 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
         if change.instance != row.record.instance or change.handled or change.note:
             _warn(change, message)
             changed[row.key] = row
-            for made in record_change(saga, row, change, message.id, partial(scope.make_row_for, message)):
+            for made in record_change(saga, row, change, message.id, partial(scope.make_row_for, message), unix_s):
                 scope._buffer_outbox_row(made)
     scope.own(sagas.save(texts, changed.values()))
     return ignored
 
 
 def _address(saga: Definition, values: Sequence[object], messages: Sequence[Message], consumer: str) -> Iterator[_Arrival]:
-    """Leaves out tombstones, and answers that their sender has also published."""
+    """Leaves out tombstones, answers that their sender has also published, and events that the saga does not accept."""
     for value, message in zip(values, messages, strict=True):
         if message.topic == saga.replies:
             yield _Arrival(value, message, None, instance_of(request_of(message)))
-        elif value is not None and not saga.is_answer(type(value)):
+        elif value is not None and not saga.is_answer(type(value)) and saga.is_own(value):
             yield _Arrival(value, message, saga.key_of(value), instance_id(message.source, message.id, consumer))
 
 
@@ -141,10 +144,13 @@ def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: ob
     )
 
 
-def record_change(saga: Definition, row: SagaRow, change: Change, cause: str, make_row: MakeRow) -> list[OutboxRow]:
-    """Changes the row's record, which the caller must save. Returns the rows for the outbox. ``cause`` is the message's id."""
+def record_change(
+    saga: Definition, row: SagaRow, change: Change, cause: str, make_row: MakeRow, unix_s: float
+) -> list[OutboxRow]:
+    """Changes the row's record, which the caller must save. Returns the rows for the outbox. ``cause`` is the message's id,
+    and ``unix_s`` the database's time."""
     record = row.record
-    made = [_make_outbox_row(saga, row, one, id, make_row) for one, id in _with_ids(row.id, change.outgoing)]
+    made = [_make_outbox_row(saga, row, one, id, make_row, unix_s) for one, id in _with_ids(row.id, change.outgoing)]
     sent = tuple(one.message.type for one in change.outgoing if one.role != "emit")
     emitted = tuple(one.message.type for one in change.outgoing if one.role == "emit")
     record.instance = change.instance
@@ -168,11 +174,16 @@ def _with_ids(instance: str, outgoing: Sequence[Outgoing]) -> Iterator[tuple[Out
             yield one, message_id(instance, one.step, one.role)
 
 
-def _make_outbox_row(saga: Definition, row: SagaRow, outgoing: Outgoing, id: str | None, make_row: MakeRow) -> OutboxRow:
+def _make_outbox_row(
+    saga: Definition, row: SagaRow, outgoing: Outgoing, id: str | None, make_row: MakeRow, unix_s: float
+) -> OutboxRow:
     packed = outgoing.message
     options = {name: getattr(packed, name) for name in ("type", "version", "topic", "key", "headers", "content_type")}
     options["correlation_id"] = row.record.correlation_id
     made = make_row(packed.body, options if id is None else options | {"derived_id": id})
     if outgoing.role == "emit":
         return replace(made, strict=packed.strict)
-    return replace(made, headers=[*made.headers, (REPLY_TO, saga.replies.encode())])
+    headers = [*made.headers, (REPLY_TO, saga.replies.encode())]
+    if outgoing.withdraw_in_s is not None:
+        headers.append((WITHDRAW_AFTER, rfc3339(unix_s + outgoing.withdraw_in_s, up=True).encode()))
+    return replace(made, headers=headers)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
 from bothends.codecs.casts import DROPPED
-from bothends.codecs.requests import Failed
+from bothends.codecs.requests import WITHDRAWN, Failed
 from bothends.contexts import PURE_CALL
 from bothends.core.on_dead import DOUBTFUL_REASONS
 from bothends.core.sagas import Instance, Step
@@ -73,7 +73,7 @@ def advance(saga: Definition, key: str, instance: Instance, signal: Signal, now_
 def _describe_answer(answer: object) -> str:
     if not isinstance(answer, Failed):
         return describe(type(answer)).type
-    return "done" if _status_after(answer) == "done" else answer.reason
+    return "done" if _status_after(answer) == "done" else "withdrawn" if answer == WITHDRAWN else answer.reason
 
 
 def _status_after(failure: Failed) -> Literal["done", "refused", "failed"]:
@@ -100,6 +100,10 @@ def _take_event(saga: Definition, change: Change, event: object) -> None:
             raise Permanent(f"{EARLY_MAX} events wait for this instance's start; redrive this one after it", reason="unstarted")
         change.update(early=(*instance.early, pack_value(event, declared)))
         change.note = "waits for the start"
+    elif instance.stage != "running" and declared.cls in saga.starts:
+        if declared.cls not in saga.handlers:
+            raise change.refuse_late_start(saga, f"there is no @saga.on({declared.cls.__qualname__})")
+        _tell(saga, change, event)
     elif instance.stage != "running":
         change.note = f"ignored: {declared.type} came after the end"
     elif declared.cls not in saga.handlers:
@@ -123,7 +127,9 @@ def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -
         # Replies have no order, so a failure may be older than the doubt.
         change.update_step(step, status=status, is_given_up=True, trouble=step.trouble if status == "failed" else None)
         if step.is_awaited:
-            _tell(saga, change, StepFailed(*_read_command(saga, step), answer.reason, answer.error))
+            cls, command = _read_command(saga, step)
+            notice = TimedOut(cls, command) if answer == WITHDRAWN else StepFailed(cls, command, answer.reason, answer.error)
+            _tell(saga, change, notice)
     else:
         change.update_step(step, status="done" if _is_carried_out(saga, step.command.type, answer) else "refused", trouble=None)
         if step.is_awaited:
@@ -143,8 +149,9 @@ def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: o
 
 
 def _check_not_refused(saga: Definition, name: str, command: str, answer: object) -> None:
-    """Raises Permanent for the refusal of a command that counts as carried out. A ``Failed`` may be older than the success."""
-    if command in saga.steps and type(answer) in saga.steps[command].refused:
+    """Raises Permanent for the refusal of a command that counts as carried out. A ``Failed`` may be older than the success,
+    unless it is a withdrawal."""
+    if answer == WITHDRAWN or (command in saga.steps and type(answer) in saga.steps[command].refused):
         raise Permanent(
             f"saga {saga.name}: {name} counts as carried out, and is refused now, as after a restore of its receiver or "
             f"`sagas resolve --done`; compare the instance with the receiver's data, put right what differs, and discard this",

@@ -25,7 +25,7 @@ F = TypeVar("F", bound=Callable[[Any, SagaContext[Any]], None])
 P = TypeVar("P", bound=Callable[[Any], object])
 
 
-def define(service: str, name: str, state: Any, key: Any, replies: str | None) -> Definition:
+def define(service: str, name: str, state: Any, key: Any, replies: str | None, accepts: Any) -> Definition:
     """Checks the arguments of ``Service.saga``."""
     name = f"{service}.{name}"
     replies = f"{name}.replies" if replies is None else replies
@@ -33,6 +33,8 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None) -
         raise ConfigError(f"saga {name}: {replies!r} cannot take its answers; give replies= a topic that ends with '.replies'")
     if not isinstance(key, str) and not callable(key):
         raise ConfigError(f"saga {name}: key={key!r} finds no instance; give the name of an attribute, or a function")
+    if accepts is not None:
+        _check_function(accepts, "event")
     if not isinstance(state, type) or not is_event_like(state):
         raise ConfigError(f"saga {name}: state={state!r} cannot be stored; give a dataclass, a Struct or a pydantic model")
     declared = find_event_type(state) or EventType("state", 1, None, None, False, state)
@@ -41,7 +43,7 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None) -
     except (TypeError, ValueError) as error:
         raise ConfigError(f"saga {name}: an instance begins with {state.__qualname__}(); give each field a default") from error
     pack_state(first, declared, None)
-    return Definition(name, service, declared, key, replies)
+    return Definition(name, service, declared, key, replies, accepts)
 
 
 class Saga(Generic[S]):
@@ -85,8 +87,9 @@ class Saga(Generic[S]):
             self._add_message(cls, cls)
 
     def starts(self, event: type[Any], *others: type[Any]) -> Callable[[F], F]:
-        """Registers the handler that begins an instance, for the class ``event`` and any ``others``. If the instance runs
-        already, the event goes to its handler of ``on``. Without one it is logged and ignored."""
+        """Registers the handler that begins an instance, for the class ``event`` and any ``others``. If the instance has
+        started already, the event goes to its handler of ``on``. Without one it is logged and ignored while the instance runs,
+        and becomes a dead letter after the end."""
         for cls in (event, *others):
             describe(cls)
         return self._make_decorator(self.definition.starts, (event, *others))

@@ -11,15 +11,17 @@ from typing_extensions import TypeVar
 
 from bothends.codecs.outbox_rows import LIMITS
 from bothends.core.sagas import Instance, Packed, Step, Wait
-from bothends.errors import ConfigError
+from bothends.errors import ConfigError, Permanent
 from bothends.events import describe
 from bothends.service.sagas.definition import Definition, StepFailed, TimedOut
 from bothends.service.sagas.values import pack_outgoing
 
-__all__ = ["Change", "Outgoing", "SagaContext"]
+__all__ = ["LATE_START", "Change", "Outgoing", "SagaContext"]
 
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
+LATE_START = "saga_ended"
+"""The reason of the dead letter that a start becomes after its instance has ended."""
 
 
 class Outgoing(NamedTuple):
@@ -28,6 +30,8 @@ class Outgoing(NamedTuple):
     step: str = ""
     cause: str = ""
     """What an event's id follows from (ADR 79). Without one, it follows from the incoming message."""
+    withdraw_in_s: float | None = None
+    """Seconds after which the receiver may withdraw a step."""
 
 
 @dataclass(slots=True)
@@ -60,6 +64,13 @@ class Change:
     def abort(self) -> None:
         self.update(stage="aborted", waits=(), steps=tuple(replace(step, is_given_up=True) for step in self.instance.steps))
 
+    def refuse_late_start(self, saga: Definition, why: str) -> Permanent:
+        return Permanent(
+            f"saga {saga.name}: this start came after its instance had {self.instance.stage}, and {why}; a key has only one "
+            f"instance, so discard this, and if the work is still needed, start it under a new key",
+            reason=LATE_START,
+        )
+
 
 class SagaContext(Generic[S]):
     """One instance of a saga, while a handler runs. ``key`` names it, as text. Change ``state``, or set a new one.
@@ -70,11 +81,12 @@ class SagaContext(Generic[S]):
 
     key: str
     state: S
-    __slots__ = ("_change", "_is_over", "_saga", "key", "state")
+    __slots__ = ("_change", "_had_ended", "_is_over", "_saga", "key", "state")
 
     def __init__(self, saga: Definition, change: Change, state: S) -> None:
         self._saga = saga
         self._change = change
+        self._had_ended = change.instance.stage != "running"
         self._is_over = False
         self.key = change.key
         self.state = state
@@ -95,6 +107,7 @@ class SagaContext(Generic[S]):
             command: An object of a class that ``Saga.step`` has declared.
             undo: The command that takes it back. None says that it may stay.
             within: The time for its answer, above 0 and at most a hundred years. By default there is no deadline.
+                If a step with an undo has not begun by then, its receiver withdraws it.
 
         Raises:
             ConfigError: For a wrong argument, and if a result would have no handler.
@@ -115,7 +128,8 @@ class SagaContext(Generic[S]):
         name = f"{packed.type}#{1 + sum(step.command.type == packed.type for step in steps)}"
         step = Step(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
         change.update(steps=(*steps, step))
-        change.outgoing.append(Outgoing("do", packed, name))
+        withdraw_in_s = None if undo is None or within is None else within.total_seconds()
+        change.outgoing.append(Outgoing("do", packed, name, withdraw_in_s=withdraw_in_s))
 
     def expect(self, event: type[Any], *others: type[Any], within: timedelta | None = None) -> None:
         """Waits for the next event of this class. It replaces an earlier ``expect`` of the class, with its deadline.
@@ -172,6 +186,8 @@ class SagaContext(Generic[S]):
 
     def _require_running(self, call: str) -> Change:
         self._require_handler(call)
+        if self._had_ended:
+            raise self._change.refuse_late_start(self._saga, f"its handler has called {call}(), which needs a running instance")
         if (stage := self._change.instance.stage) != "running":
             raise ConfigError(f"{call}() after the instance has {stage}; return from the handler once it has ended it")
         return self._change
