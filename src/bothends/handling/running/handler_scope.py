@@ -265,6 +265,7 @@ class EffectsScope(HandlerScope):
         self.requests = RunRequests(
             config.store, config.consumer.service.name, message, digest, lambda: self.over, runner.permit.may_commit
         )
+        delivery.asked = self.requests.names
         delivery.unknown = self._effects.unknown
         delivery.calls = self._effects.calls
 

@@ -125,6 +125,8 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether a timeout was not charged to it, because the database may have caused it. The next one is."""
     unknown: dict[str, OutcomeUnknown] | None = None
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
+    asked: Sequence[str] = ()
+    """The names in ``effects`` of the requests that its latest run has sent with ``ask``."""
     calls: set[str] | None = None
     """The ``ctx.once`` calls of its latest run that got an answer."""
     circuit_name: str | None = None

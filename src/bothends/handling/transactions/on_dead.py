@@ -135,7 +135,7 @@ class OnDeadCall:
         if self._doubt is not None or state is CallState.BARRED or precedents.was_maybe_handled:
             yield from on_dead.close(*row, CallState.BARRED)
             return {"state": "skipped", "error": self._doubt or _BARRED}
-        doubt = find_doubt(self._failure.reason, precedents.calls)
+        doubt = find_doubt(self._failure.reason, {**dict.fromkeys(self._delivery.asked, "unknown"), **precedents.calls})
         if self._failed is None and doubt is None:
             yield from on_dead.close(*row, CallState.DONE)
             return {"state": "done"}
