@@ -24,7 +24,7 @@ def saga_finishes(world):
 def saga_times_out(world):
     """The room is undone at once, and the car after its late success, unless it was withdrawn before its first run."""
     _deploy(world)
-    trip = _start(world, car_within_s=5)
+    trip = _start(world, car_within_s=world.ground.settle_s)
     trip.outcomes.add("TimedOut")
     if _let_send_car(world, trip) and not settle_until(world, lambda: trip.ends):
         raise Fault("half_done", f"the deadline of {trip.key} does not fire")
