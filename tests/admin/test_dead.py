@@ -4,6 +4,7 @@ import pytest
 
 from bothends.admin.causes import causes
 from bothends.admin.dead_letters import letters, show
+from bothends.core.begun import history_with_undone_run
 from bothends.repairs.audit import Actor
 from bothends.repairs.dead_letters import Filter, discard
 from bothends.repairs.errors import Refused
@@ -94,3 +95,9 @@ def test_what_waits_again_is_not_discarded(shelf: Shelf) -> None:
     shelf.sql("update {s}.dead_letters set state = 'redriven'")
     with pytest.raises(Refused, match="redriven"):
         shelf.run(discard(shelf.admin, number, ANNA))
+
+
+def test_a_run_that_was_undone_is_not_shown_as_a_failed_attempt(shelf: Shelf) -> None:
+    number = shelf.letter()
+    shelf.sql("update {s}.dead_letters set history = :history", history=history_with_undone_run("[]", attempt=1))
+    assert shelf.run(show(shelf.admin, number))["history"] == []

@@ -6,12 +6,12 @@ dead letters as with ten. A cause on hold is still counted, but ``health`` and a
 
 from __future__ import annotations
 
-import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from bothends.admin.status_types import DeadLetterCounts
 from bothends.config.durations import EXAMPLES, seconds_of
+from bothends.core.begun import failed_runs
 from bothends.core.display import users_line
 from bothends.core.message_names import TASK_TYPE, is_cause_of
 from bothends.errors import ConfigError
@@ -66,7 +66,7 @@ def causes(admin: AdminSteps, wanted: Filter = _OPEN, limit: int = 100) -> Steps
 def _example(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[dict[str, Any]]:
     if (found := (yield from cause_rows.example_of(admin, cause, wanted))) is None:
         return {}
-    runs = json.loads(found.history)
+    runs = failed_runs(found.history)
     name = found.name
     if name != found.type and not is_cause_of(cause.fingerprint, name):  # stored by an earlier release, or skipped
         names = yield from cause_rows.names_in(admin, cause, wanted, _COMPARED_MAX + 1)

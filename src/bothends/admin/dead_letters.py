@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Any
 
@@ -11,6 +10,7 @@ import msgspec
 from bothends.asking.reply_rows import is_over
 from bothends.codecs import erased
 from bothends.codecs.requests import FAILED, REPLY_TO, Failed, Reply
+from bothends.core.begun import failed_runs
 from bothends.core.display import shown
 from bothends.message import Record
 from bothends.repairs.dead_letters import Filter, hex_of, letter_of, no_such_letter, selection_of, split_mark
@@ -72,7 +72,7 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
         "ended": f"{changed_at}: {lapse}" if lapse else _ended(letter, changed_at),
         "closed_late": lapse is not None,
         "erased": letter.error == erased.ERROR,
-        "history": json.loads(history),
+        "history": failed_runs(history),
         "hash": hex_of(hash_),
         "edited_hash": hex_of(edited),
         "audit": audited,

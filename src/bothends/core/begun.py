@@ -8,11 +8,13 @@ entry of the history says so for all runs. A worker of an earlier release does n
 from __future__ import annotations
 
 import json
+from typing import Any
 
 from bothends.core.consuming import history_with
 
-__all__ = ["history_has_run", "history_with_not_sent", "history_with_undone_run"]
+__all__ = ["failed_runs", "history_has_run", "history_with_not_sent", "history_with_undone_run"]
 
+_UNDONE = "a run was rolled back or interrupted"
 _NOT_SENT_END = '"not_sent": true}]'
 """How a history with the mark ends. A user's text cannot end it like this, because JSON escapes its quotation marks."""
 
@@ -20,6 +22,11 @@ _NOT_SENT_END = '"not_sent": true}]'
 def history_has_run(history: str) -> bool:
     """Returns whether the history has a run that may have had an effect."""
     return history != "[]" and not history.endswith(_NOT_SENT_END)
+
+
+def failed_runs(history: str) -> list[dict[str, Any]]:
+    """Returns the entries of a history, without that of a run which was undone and has not failed."""
+    return [entry for entry in json.loads(history) if entry.get("at") or entry.get("error") != _UNDONE]
 
 
 def history_with_not_sent(history: str) -> str:
@@ -32,4 +39,4 @@ def history_with_undone_run(history: str, *, attempt: int) -> str:
     """Records a run that began, and was rolled back or interrupted without a failure of its own."""
     if history_has_run(history):
         return history
-    return history_with(history, at="", attempt=attempt, error="a run was rolled back or interrupted", trace="")
+    return history_with(history, at="", attempt=attempt, error=_UNDONE, trace="")

@@ -19,7 +19,7 @@ from bothends.django.task_calls import SentCall, TaskCall, arg_names, extras_of,
 from bothends.django.task_interface import BaseTaskBackend, Task, TaskResult, signals
 from bothends.django.task_limits import read_argument
 from bothends.django.task_options import BackendOptions, TaskOptions
-from bothends.django.task_runs import TaskRun
+from bothends.django.task_runs import TaskRun, find_cancelled
 from bothends.errors import ConfigError, InvalidEvent
 from bothends.message import Message
 from bothends.outbox import AddOptions
@@ -65,6 +65,7 @@ class Backend(BaseTaskBackend):
                 **options.of_consumers,
             )
             consumer.fed_by_service = True
+            consumer.find_cancelled = find_cancelled
             task_bands.declare_bands(consumer, queue, options.priorities)
             consumer.handle(TaskCall)(self._handler(queue))
             self._refine(consumer)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import datetime
@@ -17,21 +17,28 @@ from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.db import connections, transaction
 
 from bothends.contexts import RUNNING
+from bothends.core.begun import failed_runs
 from bothends.core.consuming import class_path
 from bothends.django import task_logging, task_modules
 from bothends.django.conf import configured
 from bothends.django.orm import ORM, after_transaction, refuse_broken
-from bothends.django.task_calls import Extras, TaskCall
+from bothends.django.task_calls import Extras, TaskCall, extras_of
 from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from bothends.django.task_options import TaskOptions
 from bothends.django.task_results import in_order, now_text, ready, worker_id
 from bothends.errors import Permanent
+from bothends.events import describe
 from bothends.handling.running.handler_scope import HandlerScope
+from bothends.handling.transactions.skipped_runs import skip_run
+from bothends.message import Message
+from bothends.service import Handler
 from bothends.stores.common import tasks
+from bothends.stores.dialect import AdminSteps
+from bothends.stores.steps import Steps
 from bothends.system.processes import this_process
 from bothends.telemetry import logs
 
-__all__ = ["TaskRun"]
+__all__ = ["TaskRun", "find_cancelled"]
 
 _VALUE_MAX = 900_000
 """Characters of a return value as JSON."""
@@ -60,9 +67,10 @@ class TaskRun:
     def carry_out(self, call: TaskCall, *, backend: str, queue: str) -> None:
         if self._extras.has_result:
             self._delivery.about_run = self._run
-            if not self._orm.own(self._scope, lambda admin: tasks.begin(admin, *self._delivery.name)):
-                _log.info("task_not_run", task=call.task[:200], cause="it was cancelled, or has its result already")
-                self._store(None)
+            is_marked = self._orm.in_worker
+            if not self._orm.own(self._scope, lambda admin: tasks.begin(admin, *self._delivery.name, is_marked=is_marked)):
+                skip_run(self._delivery, _NOT_RUN)
+                _end_without_run()
                 return
         task = task_modules.declared(call.task, Task)
         if (task.backend, task.queue_name, task.priority) != (backend, queue, self._extras.priority):  # Django checks each copy
@@ -133,9 +141,8 @@ class TaskRun:
         finished_at = now_text()
         delivery = self._delivery
         if self._extras.has_result:
-            self._store(
-                tasks.Progress("succeeded", delivery.attempts, json.loads(delivery.history), self._run, finished_at, value)
-            )
+            history = failed_runs(delivery.history)
+            _store(self._scope, tasks.Progress("succeeded", delivery.attempts, history, self._run, finished_at, value))
         done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=self._end(finished_at))
         object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
         transaction.on_commit(lambda: self._finished(done), using=self._alias)
@@ -148,11 +155,26 @@ class TaskRun:
         with task_logging.signalling() if self._orm.in_worker else nullcontext():
             signals.task_finished.send_robust(self._sender, task_result=result)
 
-    def _store(self, progress: tasks.Progress | None) -> None:
-        """The result commits with the inbox row."""
-        if not self._scope.begun:
-            self._scope.begin()
-        self._orm.own(self._scope, lambda admin: tasks.end(admin, *self._delivery.name, progress))
+
+def _store(scope: HandlerScope, progress: tasks.Progress | None) -> None:
+    """The result commits with the inbox row."""
+    if not scope.begun:
+        scope.begin()
+    ORM.get().own(scope, lambda admin: tasks.end(admin, *scope.delivery.name, progress))
+
+
+def _end_without_run(_: object = None) -> None:
+    _log.info("task_not_run", cause="it was cancelled, or has its result already")
+    _store(cast("HandlerScope", RUNNING.get()), None)
+
+
+_NOT_RUN = Handler(describe(TaskCall), _end_without_run, is_async=False, takes_context=False, effects=False, skips_run=True)
+
+
+def find_cancelled(admin: AdminSteps, messages: Sequence[Message]) -> Steps[dict[tuple[str, str], Handler]]:
+    """Implements ``Consumer.find_cancelled``. It takes no lock, so ``TaskRun`` tests again right before a run."""
+    ids = [message.id for message in messages if extras_of(message).has_result]
+    return dict.fromkeys((yield from tasks.cancelled(admin, ids)) if ids else (), _NOT_RUN)
 
 
 def _storable(value: object) -> object:

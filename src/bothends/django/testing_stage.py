@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from django.db import connections
@@ -46,7 +47,15 @@ class DjangoStage(Stage):
         assert real is not None
         self._kept.callback(setattr, service, "orm", real)
         service.orm = lambda consumer: real(consumer) if consumer.is_async else BorrowingOrm(consumer.name, own)
+        for consumer in service.consumers.values():
+            if (find := consumer.find_cancelled) is not None:
+                self._kept.callback(setattr, consumer, "find_cancelled", find)
+                consumer.find_cancelled = partial(self._in_test_database, find)
         super()._open(resources)
+
+    def _in_test_database(self, work: Callable[..., Steps[T]], _: object, *arguments: object) -> Steps[T]:
+        yield from ()
+        return self._run(work(self._store.admin, *arguments))
 
     def publish(self) -> bool:
         while self._run(self._store.timers.fire_inside()):
@@ -86,7 +95,8 @@ class DjangoStage(Stage):
         for source, id in database.run(tasks.unsettled(database.store.admin)):
             call = self._run(tasks.row(self._store.admin, source, id))
             if call is not None and (progress := database.run(tasks.progress_of(database.store.admin, call))) is not None:
-                self._run(tasks.copy_progress(self._store.admin, source, id, progress))
+                may_join = database.run(tasks.is_parked_and_not_begun(database.store, call))
+                self._run(tasks.copy_progress(self._store.admin, source, id, progress, may_join=may_join))
 
     def _run(self, steps: Steps[T]) -> T:
         return run(steps, DjangoExecutor(self._own))

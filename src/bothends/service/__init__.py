@@ -42,8 +42,11 @@ if TYPE_CHECKING:
     from sqlalchemy.orm import Session
 
     from bothends.core.schedule import Schedule
+    from bothends.message import Message
     from bothends.service.sagas.definition import Definition
     from bothends.service.sagas.saga import Saga
+    from bothends.stores.dialect import AdminSteps
+    from bothends.stores.steps import Steps
 
 __all__ = [
     "PUBLISH_RETRY",
@@ -104,6 +107,8 @@ class Consumer:
     """True for the consumer that stores replies."""
     fed_by_service: bool = False
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
+    find_cancelled: Callable[[AdminSteps, Sequence[Message]], Steps[dict[tuple[str, str], Handler]]] | None = None
+    """Finds the messages that their sender has cancelled. Returns, by source and id, the handler that settles each."""
     bands: tuple[str, ...] = ()
     """For such a queue, the topics of its priorities, the highest first. It reads all of them, or only the middle one."""
     makes_bands: bool = False

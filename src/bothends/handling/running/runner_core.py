@@ -237,7 +237,9 @@ class RunnerCore(ConnectionOwner[K]):
             raise NotBegun
         calls = self._call_handler(command, attached)
         spans = traces.active()
-        return calls if spans is None else traced_call(spans, self.group, command.deliveries, calls)
+        if spans is None or ((handler := command.deliveries[0].handler) is not None and handler.skips_run):
+            return calls
+        return traced_call(spans, self.group, command.deliveries, calls)
 
     # Other commands
 

@@ -143,9 +143,10 @@ class HandlerCalls:
             raise
         self.open_call = None  # not in a ``finally``: an abandoned thread must not touch what its successor has set
         seconds = batch_sizer.clock() - began_s - called.waited_s
-        batch_sizer.record_call(
-            head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message)
-        )
+        if not head.handler.skips_run:
+            batch_sizer.record_call(
+                head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message)
+            )
         if enter is None and (self.slowest_run is None or seconds > self.slowest_run[0]):
             self.slowest_run = seconds, head
         self._handler_overran = self._handler_overran or seconds > self._config.timeout_of(head.handler)

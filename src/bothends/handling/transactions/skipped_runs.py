@@ -39,6 +39,12 @@ def skip_run(delivery: Delivery, substitute: Handler) -> None:
 
 def skip_needless_runs(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
     """Alone. Is called before the gates, and again before the start marker, since a gate may have paused."""
+    if (find_cancelled := config.consumer.find_cancelled) is not None:
+        runs = list(filter(needs_run, deliveries))
+        substitutes = yield from find_cancelled(config.store.admin, [one.message for one in runs if one.message is not None])
+        for delivery in runs:
+            if delivery.name in substitutes:
+                skip_run(delivery, substitutes[delivery.name])
     if config.consumer.commands:
         for delivery in filter(needs_run, deliveries):
             is_late = has_deadline(delivery) and is_over(dict(delivery.record.headers), config.now())

@@ -57,6 +57,7 @@ BATCH_LOCK_TIMEOUT_MS = 20
 """Milliseconds for which a statement of a batch waits for a lock. Then the batch is rolled back, which frees its own
 locks, and goes on in smaller parts."""
 _PROCESSED = repeat(Outcome.PROCESSED)
+_IGNORED = repeat(Outcome.IGNORED)
 
 
 class HandlerTransaction(ABC):
@@ -337,7 +338,9 @@ class HandlerTransaction(ABC):
         yield Control.FENCE
 
     def _record_success(self, deliveries: Sequence[Delivery], writes: Any) -> None:
-        writes.outcomes += zip(deliveries, _PROCESSED)  # noqa: B905 - it is endless
+        handler = deliveries[0].handler
+        is_ignored = handler is not None and handler.skips_run and not handler.event.command  # a command has got an answer
+        writes.outcomes += zip(deliveries, _IGNORED if is_ignored else _PROCESSED)  # noqa: B905 - it is endless
 
     @abstractmethod
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:

@@ -11,7 +11,9 @@ import json
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple
 
+from bothends.core.begun import failed_runs
 from bothends.stores import Store
+from bothends.stores.common.begun import WaitingMessage, select_not_begun
 from bothends.stores.common.running import Begun
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Sql, Steps, prefixed
@@ -27,6 +29,7 @@ __all__ = [
     "check_due",
     "copy_progress",
     "end",
+    "is_parked_and_not_begun",
     "make_due",
     "progress_of",
     "read",
@@ -36,7 +39,7 @@ __all__ = [
 ]
 
 OVERDUE_S = 3_600.0
-"""Seconds after its time from which no equal call joins a waiting one. It may be lost, and must not swallow them for ever."""
+"""Seconds after its time from which no equal call joins one that no worker has received, since it may be lost."""
 _CHECK_AGAIN_S = 6 * 3_600.0
 """Seconds between a purge's looks at a call that has not ended. An inbox keeps its rows much longer."""
 _ONE = "id = :id and source = :source"
@@ -56,7 +59,8 @@ _PROGRESS = f"""
     select cast(i.state as {{type:text}}), {{at:i.changed_at}}, coalesce(p.attempts, d.attempts, 0),
         coalesce(p.history, d.history, '[]'), coalesce(d.error, '')
     from {{s}}.inbox i
-    left join {{s}}.parked p on p.consumer = i.consumer and p.topic = :topic and p.key = :key and p.source = i.source
+    left join {{s}}.parked p on p.consumer = i.consumer and p.topic = :topic and p.keyed = false and p.key = :key
+        and p.source = i.source
     left join {{s}}.dead_letters d on d.id = (
         select max(l.id + 0) from {{s}}.dead_letters l
         where l.consumer = i.consumer and l.message_id = i.id and l.source = i.source and l.reason <> 'conflict')
@@ -122,7 +126,7 @@ def add(
 
 
 def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: bool) -> Steps[Call | None]:
-    """Inside. Returns a call with this key that has never begun, and is due no later than ``after_s`` or now.
+    """Inside. Returns a call with this key that is not begun, and is due no later than ``after_s`` or now.
 
     That call cannot begin until this transaction ends, so it sees what the transaction writes. Transactions that ask
     ``in_turn`` wait for each other, and so see each other's calls. Only those that end at once may: others could deadlock."""
@@ -130,7 +134,7 @@ def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: b
     if in_turn:
         yield from admin.lock(f"task {unique_key.hex()}")
     found = yield admin.sql(
-        f"select {_COLUMNS} from {{s}}.tasks where unique_key = :unique_key and due <= {_DUE} and due > {{unix}} - :overdue_s "
+        f"select due <= {{unix}} - :overdue_s, {_COLUMNS} from {{s}}.tasks where unique_key = :unique_key and due <= {_DUE} "
         "order by due desc limit 1 {share}",
         unique_key=unique_key,
         after=after_s,
@@ -138,9 +142,26 @@ def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: b
     )
     if not found.rows:
         return None
-    call = Call(*found.rows[0])
+    is_overdue, call = found.rows[0][0], Call(*found.rows[0][1:])
     markers, progress = yield from _look(store, call)
-    return None if markers or progress is not None else call
+    if markers or progress is None:
+        return None if markers or (is_overdue and call.outcome is None) else call  # see ``copy_progress``
+    return call if (yield from is_parked_and_not_begun(store, call)) else None
+
+
+def is_parked_and_not_begun(store: Store, call: Call) -> Steps[bool]:
+    """Alone or inside. The answer holds only while no run can begin or end."""
+    found = yield store.admin.sql(
+        f"select consumer, history, crashes, redrives from {{s}}.parked where consumer = ({_NAMED_CONSUMER}) "
+        "and topic = :topic and keyed = false and key = :key and source = :source",
+        name=call.consumer,
+        topic=call.topic,
+        key=call.id.encode(),
+        source=call.source,
+    )
+    for consumer, *columns in found.rows:
+        return bool((yield from select_not_begun(store, consumer, [WaitingMessage((call.source, call.id), *columns)])))
+    return False
 
 
 def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
@@ -178,10 +199,13 @@ def make_due(admin: AdminSteps, source: str, id: str) -> Steps[None]:
     )
 
 
-def begin(admin: AdminSteps, source: str, id: str) -> Steps[bool]:
-    """Alone or inside, before a run. Waits for transactions that cancel or join the call. Returns False if it must not run."""
+def begin(admin: AdminSteps, source: str, id: str, *, is_marked: bool = True) -> Steps[bool]:
+    """Alone or inside, before a run. Waits for transactions that cancel or join the call. Returns False if it must not run.
+
+    ``is_marked`` says that this database has the run's start marker, which keeps equal calls from joining it meanwhile."""
+    key = "unique_key" if is_marked else "null"
     found = yield from admin.change_returning(
-        f"update {{s}}.tasks set unique_key = null where {_ONE}", returning="state, outcome", id=id, source=source
+        f"update {{s}}.tasks set unique_key = {key} where {_ONE}", returning="state, outcome", id=id, source=source
     )
     state: str
     state, outcome = found.rows[0] if found.rows else ("open", None)
@@ -199,8 +223,8 @@ def _was_discarded(state: str, outcome: str | None) -> bool:
 def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> Steps[None]:
     """Inside, with the call's inbox row. Stores the result. None keeps that of a call that has not run."""
     yield admin.change(
-        "update {s}.tasks set state = 'ended', outcome = coalesce(:outcome, outcome), check_at = {unix} + keep_s "
-        f"where {_ONE} and state <> 'ended'",
+        "update {s}.tasks set state = 'ended', outcome = coalesce(:outcome, outcome), unique_key = null, "
+        f"check_at = {{unix}} + keep_s where {_ONE} and state <> 'ended'",
         id=id,
         source=source,
         outcome=None if progress is None else progress.text(),
@@ -252,7 +276,7 @@ def progress_of(admin: AdminSteps, call: Call) -> Steps[Progress | None]:
 
 
 def _progress(state: str, changed_at: str, failures: int, history: str, error: str) -> Progress:
-    runs = json.loads(history)
+    runs = failed_runs(history)
     if state == "k":
         return Progress("waiting", failures, runs)
     if state == "p":
@@ -295,10 +319,11 @@ def unsettled(admin: AdminSteps) -> Steps[list[tuple[str, str]]]:
     return [(source, id) for source, id in found.rows]
 
 
-def copy_progress(admin: AdminSteps, source: str, id: str, progress: Progress) -> Steps[None]:
+def copy_progress(admin: AdminSteps, source: str, id: str, progress: Progress, *, may_join: bool) -> Steps[None]:
     """Stores what another database's inbox says about a call that has not ended."""
+    key = "unique_key" if may_join else "null"
     yield admin.change(
-        f"update {{s}}.tasks set outcome = :outcome, unique_key = null where {_ONE} and state = 'open'",
+        f"update {{s}}.tasks set outcome = :outcome, unique_key = {key} where {_ONE} and state = 'open'",
         id=id,
         source=source,
         outcome=progress.text(),
