@@ -41,3 +41,32 @@ def test_a_task_with_one_attempt_outlives_an_outage(on_sqlite):
     write_tasks(on_sqlite, TASKS)
     on_sqlite.write("shop/tests.py", CASES)
     assert "Ran 1 test" in on_sqlite.manage("test")
+
+
+HOSTS = """
+@task
+def deliver(host, number):
+    if host == "down.example":
+        raise ConnectionError
+    Effect.objects.create(name=host)
+"""
+CASES_OF_HOSTS = """
+from django.test import TestCase
+from bothends.django.testing import Harness
+from shop.tasks import *
+
+class Cases(TestCase):
+    def test_other_hosts_are_served(self):
+        with Harness() as harness:
+            for number, host in enumerate(["down.example"] * 40 + ["well.example"] + ["down.example"] * 40):
+                deliver.enqueue(host, number)
+            harness.settle()
+            self.assertEqual((harness.dead, Effect.objects.count()), ([], 1))
+"""
+
+
+def test_by_names_a_parameter_of_the_task(on_sqlite):
+    on_sqlite.settings(backend_with("{'retry': Retry(attempts=1, unavailable=[ConnectionError], by='host')}"))
+    write_tasks(on_sqlite, HOSTS)
+    on_sqlite.write("shop/tests.py", CASES_OF_HOSTS)
+    assert "Ran 1 test" in on_sqlite.manage("test")

@@ -60,7 +60,7 @@ class Backend(BaseTaskBackend):
                 f"tasks.{queue}",
                 topic=task_bands.topic_for(queue, 0),
                 batch_max=1,  # in a shared transaction, the failure of one task would repeat the outside calls of the others
-                retry=options.default.retry,
+                retry=replace(options.default.retry, by=None),  # it names a parameter, so only each task's handler gets it
                 timeout_s=max(one.timeout_s for one in options.every()),
                 **options.of_consumers,
             )

@@ -267,7 +267,7 @@ class EffectsScope(HandlerScope):
         )
         delivery.asked = self.requests.names
         delivery.unknown = self._effects.unknown
-        delivery.calls = self._effects.calls
+        delivery.answered = self._effects.answered
 
     def session(self) -> object:
         self._require_transaction("session")

@@ -91,7 +91,7 @@ class Effects:
     key_digest: bytes | None = None
     """Ties the calls to the message's key, for ``bothends erase``."""
     _repeated_names: set[str] = field(default_factory=set)
-    calls: set[str] = field(default_factory=set)
+    answered: set[str] = field(default_factory=set)
     """The names of the calls that this run has made, and that have returned or were refused for good."""
     _used_names: set[str] = field(default_factory=set)
     _running_names: set[str] = field(default_factory=set)
@@ -222,10 +222,10 @@ class Effects:
         try:
             value = yield partial(call, key)
             returned = True
-            self.calls.add(effect.name)
+            self.answered.add(effect.name)
             stored = _encode_result(codec, value, effect.name)
         except Permanent as error:
-            self.calls.add(effect.name)
+            self.answered.add(effect.name)
             yield from self._record_call_failed(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
             raise
         except Exception as error:

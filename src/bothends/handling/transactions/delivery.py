@@ -127,7 +127,7 @@ class Delivery(msgspec.Struct, eq=False):
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
     asked: Sequence[str] = ()
     """The names in ``effects`` of the requests that its latest run has sent with ``ask``."""
-    calls: set[str] | None = None
+    answered: set[str] | None = None
     """The ``ctx.once`` calls of its latest run that got an answer."""
     circuit_name: str | None = None
     """The name of its circuit, once that is needed."""

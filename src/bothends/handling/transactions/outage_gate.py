@@ -143,7 +143,7 @@ class OutageGate(Gate):
     def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
         """Alone. Tells each circuit that has counted failures if a run of this transaction has succeeded."""
         successes = {
-            _name_circuit(config.consumer, one): (one.circuit, bool(one.calls))
+            _name_circuit(config.consumer, one): (one.circuit, bool(one.answered))
             for one in part
             if one.circuit is not None and one.outcome is Outcome.PROCESSED
         }
