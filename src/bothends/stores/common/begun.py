@@ -75,7 +75,7 @@ def _write_steps(store: Store, consumer: int, names: Collection[Name], key_and_r
         return set()
     written = yield from store.admin.upsert(
         "insert into {s}.effects as e (consumer, source, message_id, name, state, key, runs) "
-        f"select :consumer, m.source, m.id, '(deadline)', 'completed', {key_and_runs} from {{pairs::names}} m where true",
+        f"select :consumer, m.source, m.id, '(deadline)', 'completed', {key_and_runs} from {{pairs: :names}} m where true",
         unique="consumer, message_id, source, name",
         update=update,
         returning="source, message_id",
