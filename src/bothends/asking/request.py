@@ -34,6 +34,7 @@ from bothends.outbox import Outbox
 from bothends.stores import Store
 from bothends.stores.common.requests import ASK, add_request, ask_again, record_call
 from bothends.stores.steps import Steps
+from bothends.system.wakeup import database_of
 
 __all__ = ["Request"]
 
@@ -129,7 +130,8 @@ class Request:
             yield from record_call(store.admin, run.message._replace(name=ASK + self.id), run.key_digest, reply, is_new=is_new)
 
     def _is_in_database_of(self, run: RunRequests, store: Store) -> bool:
-        return self._outbox.service == run.service or (store.url, store.schema) == (run.store.url, run.store.schema)
+        own = run.store
+        return self._outbox.service == run.service or database_of(store.url, store.schema) == database_of(own.url, own.schema)
 
     def note_outage(self, store: Store, timeout: ReplyTimeout) -> None:
         """Notes that the request has timed out because ``store`` did not work."""

@@ -12,7 +12,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, ClassVar, TypeVar
 
+from bothends.asking.run_requests import ASKING
 from bothends.contexts import RUNNING
+from bothends.errors import StoreUnavailable
 from bothends.handling.running import django_writes
 from bothends.handling.running.handler_scope import BatchHandlerScope, EffectsScope, HandlerScope
 from bothends.handling.running.middleware import wrap_in_middleware
@@ -30,6 +32,7 @@ from bothends.handling.transactions.commands import (
     Commit,
     Control,
     Exclusive,
+    ExtraConnectionFailed,
     HandlerCall,
     HandlerResult,
     Lapse,
@@ -40,8 +43,10 @@ from bothends.handling.transactions.commands import (
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
+from bothends.handling.transactions.verdict import caused
 from bothends.service import Handler
 from bothends.stores.connection import AsyncConnection, Connection, PipelineGivenUp, TransactionIs
+from bothends.stores.faults import within
 from bothends.stores.guard import Guard, Phase
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
@@ -123,15 +128,17 @@ class RunnerCore(ConnectionOwner[K]):
         event, ctx = self._build_handler_arguments(deliveries, scope, batch=handler.batch)
         run = orm.around(partial(call, event, ctx), ctx)
         RUNNING.set(scope)
+        ASKING.set(scope.requests)
         try:
             error: BaseException | None = yield partial(self._run_user_code, run, orm, deliveries)
         finally:
             RUNNING.set(None)
+            ASKING.set(None)
             scope.over = True
             self._is_before_begin = False
             not_awaited = close_unawaited(scope.expected) if scope.expected else None
 
-        error = not_awaited if error is None else error
+        error = not_awaited if error is None else self._detect_outage(error, scope, orm)
         try:
             if (releasing := orm.release()) is not None:
                 yield lambda: releasing
@@ -154,6 +161,13 @@ class RunnerCore(ConnectionOwner[K]):
             facts.rows_added = scope.rows_added
         facts.waited_s = self.waited_s - waited_s
         return facts
+
+    def _detect_outage(self, error: BaseException, scope: HandlerScope, orm: Orm) -> BaseException:
+        """Returns ExtraConnectionFailed if that is why the run has failed, and else ``error``."""
+        asking = scope.requests
+        if orm.shows_outage(error) or (asking is not None and any(one is asking.outage for one in within(error))):
+            return caused(ExtraConnectionFailed("the database has refused or lost a connection of a handler"), error)
+        return error
 
     def _wrap_handler(self, handler: Handler) -> Callable[[Any, Any], Any]:
         call = self._wrapped_handlers[id(handler)] = wrap_in_middleware(self.config, handler)
@@ -259,6 +273,12 @@ class RunnerCore(ConnectionOwner[K]):
             self.permit.lapse_later(command)
         elif command is Control.SHARED:
             self.permit.share()
+        elif command is Control.CONNECT:
+            try:
+                extra = yield self.config.store.connect_async if self.is_async else self.config.store.connect
+            except StoreUnavailable as error:
+                raise ExtraConnectionFailed(str(error)) from error
+            yield extra.close
         elif command is Control.ROLLBACK and self.attached is None:
             if self._orm is not None:  # a run has failed without a transaction
                 yield partial(self._orm.leave, committed=False)

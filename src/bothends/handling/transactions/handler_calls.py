@@ -8,10 +8,11 @@ from typing import TypeVar
 from bothends.core.batch_calls import grouped
 from bothends.core.message_names import task_of
 from bothends.core.unavailability import is_not_sent
-from bothends.errors import Undecodable
+from bothends.errors import StoreUnavailable, Undecodable
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import (
     Commands,
+    ExtraConnectionFailed,
     HandlerCall,
     HandlerResult,
     NotBegun,
@@ -151,7 +152,7 @@ class HandlerCalls:
             self.slowest_run = seconds, head
         self._handler_overran = self._handler_overran or seconds > self._config.timeout_of(head.handler)
         if not called.is_good():
-            if len(deliveries) == 1 and called.error is not None and is_not_sent(called.error):
+            if len(deliveries) == 1 and called.error is not None and is_not_sent(called.error) and not head.asked:
                 head.doubtful_runs -= 1
             self._raise_verdict(called, deliveries)
         self.succeeded_count += len(deliveries)
@@ -216,6 +217,10 @@ class HandlerCalls:
             pipelined=bool(self.pipelined),
             silence=self.find_silent_side(),
         )
+        lost = run.raised if isinstance(found, StoreUnavailable) and not (run.usable or run.stopped) else None
+        lost = found.__cause__ if isinstance(found, ExtraConnectionFailed) else lost
+        if lost is not None and not self._config.excuses.excuse_lost_connection(deliveries[0].name):
+            raise HandlerFailed(lost, deliveries)
         if found is not None:
             raise found
 
