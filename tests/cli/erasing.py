@@ -16,7 +16,7 @@ from tests.waiting import HANG_S, until
 APP = """
 from dataclasses import dataclass
 from datetime import timedelta
-from bothends import Permanent, Retry, RetryAfter, Service, command, event
+from bothends import Permanent, Retry, RetryAfter, Service, Unavailable, command, event
 
 @event("customer.wrote", key="customer", topic="customers")
 @dataclass(frozen=True)
@@ -52,6 +52,8 @@ def meet_fate(message):
         raise Permanent(f"cannot reach {message.text}")
     if message.fate == "parked":
         raise RetryAfter(3600, message.text)
+    if message.fate == "not sent":
+        raise Unavailable("crm", retry_after=3600, not_sent=True)
 
 mail = shop.consumer("mail", retry=Retry(then="hold"), dead_letter_topic="dead")
 

@@ -277,6 +277,7 @@ def _look(tour: _Tour, accepted_risks: tuple[str, ...]) -> None:
     assert tour("limits set", "quotes", "--running", "3", "--yes")["changed"]
     assert [row["running"] for row in tour("limits list")] == [3]
     assert tour("limits reset", "quotes", "--yes")["changed"]
+    assert tour("consumers drop", stock, "--value", "nobody", "--yes")["dropped"] == 0
     assert tour("consumers pause", stock, "--yes")["changed"]
     assert tour("consumers resume", stock, "--yes")["changed"]
     assert tour("dead list", "--outbox") == tour("keys list", "--outbox") == tour("missing list")["events"] == []

@@ -187,12 +187,15 @@ def test_a_run_after_its_result_was_erased_makes_no_call_and_says_why(shop):
     assert "'send' was called before" in error
 
 
-def test_the_caller_of_a_parked_request_is_told(shop):
+@pytest.mark.parametrize(
+    ("fate", "reason", "reply"), [("parked", "erased", erased.REPLY), ("not sent", "dropped", erased.NOT_BEGUN_REPLY)]
+)
+def test_the_caller_of_a_parked_request_is_told(shop, fate, reason, reply):
     failures = []
 
     def ask():
         with pytest.raises(RequestFailed) as failed:
-            shop.service.ask(shop.code.Greet(KEY, SECRET, "parked"), reply=shop.code.Greeting, timeout_s=HANG_S)
+            shop.service.ask(shop.code.Greet(KEY, SECRET, fate), reply=shop.code.Greeting, timeout_s=HANG_S)
         failures.append(failed.value.reason)
 
     caller = threading.Thread(target=ask)
@@ -201,8 +204,9 @@ def test_the_caller_of_a_parked_request_is_told(shop):
         shop.wait_for("parked")
     assert states(shop.erase(KEY, "--unhandled")["given_up"]) == ["parked"]
     caller.join(HANG_S)
-    assert failures == ["erased"]
-    assert shop.shelf.sql("select body from {s}.outbox where topic = 'shop.replies'") == [(erased.REPLY.body,)]
+    assert failures == [reason]
+    assert shop.shelf.sql("select body from {s}.outbox where topic = 'shop.replies'") == [(reply.body,)]
+    assert shop.tables_with(KEY) == shop.tables_with(SECRET) == set()
 
 
 @pytest.mark.parametrize("is_lost", [False, True], ids=["in the topic", "lost"])

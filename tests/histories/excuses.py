@@ -27,6 +27,7 @@ class Excuse(Enum):
     PURGED = "Until then, and for at most 30 days, purges keep the consumer's inbox rows from the time of the loss on."
     SKIPPED = "skipped, and never handled"
     DISCARDED = "Close dead letters: their messages will not be handled"
+    DROPPED = "Drop the messages that wait in the database and have not begun"
     ERASED = "They find nothing to send, also those of earlier releases."
     DISMISSED = "Give up a consumer's missing events and manifests"
     BEFORE_A_DISMISSAL = "*Verified from* moves behind a dismissed manifest"
@@ -158,6 +159,10 @@ def discarded(world, consumer, event):
     """The event has reached the consumer after all, so this replaces an earlier excuse."""
     there = world.effects()
     world.ledger.given_up |= {one: Excuse.DISCARDED for one in effects_of([event], consumer.handlers) if one not in there}
+
+
+def dropped(world, consumer, events):
+    _give_up(world, Excuse.DROPPED, effects_of(events, consumer.handlers))
 
 
 def erased(world, events, given_up):

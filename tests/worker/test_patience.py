@@ -2,6 +2,7 @@
 
 import uuid
 from contextlib import closing
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -9,11 +10,15 @@ import pytest
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.memory import MemoryBroker, MemoryLog
 from bothends.errors import Blame, PublishError
+from bothends.handling.transactions.limit_gate import limit_gates
+from bothends.handling.transactions.start_marker import BatchStartMarker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC
+from tests.worker.looking import paused
 from tests.worker.simulated import Stage
 from tests.worker.test_handlers_settings import SQLITE
-from tests.worker.test_sequences import Changed, records
+from tests.worker.test_limits import HOUR_S, after, limit, limited
+from tests.worker.test_sequences import Changed, declare, kinds, records
 from tests.worker.working import fast_time, working
 
 pytestmark = [fast_time, SQLITE]  # simulated time needs a store without a server
@@ -27,9 +32,9 @@ def broker():
         yield broker
 
 
-def send(desk, broker, ids):
+def send(desk, broker, ids, keyed=True):
     publisher = broker.publisher("test")
-    publisher.send(1, [Outgoing(TOPIC, one.key, one.value, list(one.headers)) for one in records(desk, ids, keyed=True)])
+    publisher.send(1, [Outgoing(TOPIC, one.key, one.value, list(one.headers)) for one in records(desk, ids, keyed)])
     assert [report.failures for report in publisher.close(HANG_S)] == [{}]
 
 
@@ -59,3 +64,52 @@ def test_only_a_version_that_is_really_missing_makes_a_dead_letter(desk, broker,
         until(lambda: "a1" in desk.effects() and not desk.rows("id", "parked"))
     assert desk.rows("message_id", "dead_letters") == [("c2",)]
     assert desk.effects()[-2:] == ["a1", "a2"]
+
+
+@pytest.mark.parametrize("place", ["wait queue", "broker"])
+def test_the_patience_outlasts_a_limit_for_which_the_missing_version_waits(desk, broker, monkeypatch, place):
+    is_keyed = place == "broker"  # without keys, the early version does not wait behind the missing one
+    if place == "broker":
+        monkeypatch.setattr("bothends.worker.line_duties.PAUSING_KEYS", 1)
+    slow = limit(rate="1/12s")
+    desk.declare(lambda _, ctx: desk.note(ctx), event=Changed, gap_patience=timedelta(seconds=PATIENCE_S), limit=slow)
+    send(desk, broker, "a2", is_keyed)
+    with working(desk, broker) as worker:
+        until(lambda: desk.rows("state", "blocked_keys") == [("gap",)])
+        send(desk, broker, "b1 c1 d1", is_keyed)
+        until(lambda: paused(worker) if place == "broker" else ("waiting",) in desk.rows("state", "blocked_keys"))
+        send(desk, broker, "a1", is_keyed)
+        until(lambda: len(desk.effects()) + len(desk.rows("id", "dead_letters")) == 5)
+    assert desk.effects()[-2:] == ["a1", "a2"]
+
+
+@kinds
+@pytest.mark.parametrize("numbers", [{"rate": "1/h"}, {"rate": "1/h", "running": 1}], ids=["rate", "running"])
+def test_an_early_or_old_version_takes_no_slot(desk, kind, numbers):
+    declare(desk, kind, limit=limit(**numbers))
+    desk._config = replace(desk.config, gates=limit_gates(desk.consumer))
+    assert desk.deliver(*records(desk, "a2 a1", keyed=True)) == ["parked", "processed"]
+    assert after(desk, HOUR_S) == ["a2"]
+    desk.forward(HOUR_S)
+    assert desk.deliver(*records(desk, "a1x a3", keyed=True)) == ["ignored", "processed"]
+
+
+def test_a_version_whose_gap_closes_at_the_last_moment_still_needs_a_slot(desk, monkeypatch):
+    def close_gap_meanwhile(marker, part):
+        monkeypatch.undo()
+        desk.deliver(*records(desk, "a1"))
+        return marker.write(part)
+
+    limited(desk, limit(rate="1/h"), event=Changed)
+    monkeypatch.setattr(BatchStartMarker, "write", close_gap_meanwhile)
+    assert desk.deliver(*records(desk, "a2")) == ["parked"]
+    assert [desk.effects(), after(desk, HOUR_S)] == [["a1"], ["a2"]]
+
+
+def test_the_wait_for_a_limit_does_not_use_up_the_schema_patience(desk):
+    limited(desk, limit(rate="1/d"), schema_patience=timedelta(hours=2))
+    desk.deliver(desk.record("a"), desk.record("b"), desk.record("newer", version=3), desk.record("newer too", version=3))
+    assert after(desk, 26 * HOUR_S) == ["b"]
+    desk.run(desk.store.inbox.wake_schema(desk.config.number))
+    assert desk.retry_keys(forward_s=HOUR_S) == [("newer", "parked")]
+    assert desk.retry_keys(forward_s=HOUR_S) == [("newer", "dead"), ("newer too", "dead")]

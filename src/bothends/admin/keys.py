@@ -166,7 +166,9 @@ def skip(
         head = yield from key_rows.lock_head(admin, found.queue)
         crashed = [] if head is None else (yield from crashed_with(admin, found.queue.consumer, head.source, head.id))
         if found.state in ("retrying", "waiting") and (head is None or not (head.failures or crashed)):
-            return "its first message has not failed, so nothing was skipped"  # usually another operator has just skipped it
+            drop = f"; to give up messages that only wait, run `bothends consumers drop {consumer}`"
+            # A retrying key is usually one that another operator has just skipped.
+            return "its first message has not failed, so nothing was skipped" + (drop if found.state == "waiting" else "")
         if head is not None:
             yield from key_rows.end_lease(admin, found.queue)
             yield from key_rows.void_markers(admin, crashed)  # or a redrive would be charged with these crashes

@@ -1,4 +1,4 @@
-"""``consumers``: list, pause, resume, reset, detach, forget."""
+"""``consumers``: list, pause, resume, reset, drop, detach, forget."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from bothends.admin.console import actor, console
 from bothends.admin.owed import count_owed, left_by, read_all
 from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
+from bothends.cli.consumers_drop import drop_
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, fields, say, table
 from bothends.config.urls import mask
@@ -22,6 +23,7 @@ from bothends.errors import hint
 from bothends.repairs.audit import consumer_row
 from bothends.repairs.errors import Refused
 from bothends.repairs.purge import Purged, purge_forgotten
+from bothends.stores.operations.dropped_rows import extent
 
 __all__ = ["app"]
 
@@ -192,13 +194,15 @@ def reset_(
         moves = resets.moves(broker, row, topics, start, partition)
         effect = resets.effect(database, broker, row, declared, moves)
         said = _reset_effect(moves, effect)
+        parked, _ = database.ask(extent(database.store.admin, row.id))
         if has_foreign_positions(found, service, row):
             said += f"; the group {row.group} belongs to another database: in a copy, this moves the original's position"
         if moves and not dry_run:
             ask(f"{name}: {said}. Set the position?", yes)
             resets.reset(database, broker, row, moves, actor(by, reason), start)
     if json:
-        as_json({"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict(), "dry_run": dry_run})
+        report = {"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict()}
+        as_json(report | {"parked": parked, "dry_run": dry_run})
         return
     table(
         ("topic", "partition", "position", "to"),
@@ -207,6 +211,12 @@ def reset_(
     )
     if moves:
         say(said + ("; nothing was changed" if dry_run else ""))
+    if parked:
+        waiting = amount(parked, "message waits", "messages wait")
+        say(f"{waiting} in the database, and will still run; `bothends consumers drop {name}` drops those that have not begun")
+
+
+app.command("drop")(drop_)
 
 
 def _reset_effect(moves: Sequence[resets.Move], effect: resets.Effect) -> str:

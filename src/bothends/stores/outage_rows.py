@@ -22,6 +22,7 @@ __all__ = [
     "LINE_PREFIXES",
     "Circuits",
     "delete",
+    "delete_unused_values",
     "digest_of",
     "probe_now",
     "probe_with",
@@ -130,6 +131,15 @@ def write(texts: SqlTexts, consumer: int, name: str, circuit: Circuit, version: 
 def delete(texts: SqlTexts, consumer: int, name: str, version: int) -> Steps[None]:
     """Alone. Deletes a circuit, unless it has changed."""
     yield texts.change(f"delete from {{s}}.outages {_AS_READ}", consumer=consumer, handler=name, version=version)
+
+
+def delete_unused_values(texts: SqlTexts, consumer: int) -> Steps[None]:
+    """Inside. Deletes the circuits that are named after a value, and in whose lines no key waits. That costs only calls."""
+    yield texts.change(
+        f"delete from {{s}}.outages as o where consumer = :consumer and handler like :name and {_HAS_NO_LINE}",
+        consumer=consumer,
+        name="% #%:_%",
+    )
 
 
 def digest_of(key: OrderingKey) -> str:

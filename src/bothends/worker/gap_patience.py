@@ -18,8 +18,9 @@ _AWAY_S = 5.0
 
 
 class GapPatience:
-    """Gives waiting messages the time back in which this worker had a backlog, or could not use a server or another
-    system. Only the maintenance thread may use this."""
+    """Gives waiting messages the time back in which this worker had a backlog or could not use a server. Keys that wait
+    for a limit or an outage are a backlog too: the missing version may be among them, or in the broker behind them.
+    Only the maintenance thread may use this."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
@@ -27,8 +28,8 @@ class GapPatience:
         self._owed_s = 0.0
         """Below zero while time was added in advance."""
 
-    def extend_waits(self) -> Steps[None]:
-        """Must be called before keys are leased."""
+    def extend_waits(self, *, has_lines: bool) -> Steps[None]:
+        """Must be called before keys are leased. ``has_lines`` says whether keys of the consumer are in a wait queue."""
         shared = self._shared
         config = self._shared.config
         now = time.monotonic()
@@ -36,7 +37,7 @@ class GapPatience:
         if not config.consumer.sequenced:
             return
         with shared.in_flight_lock as in_flight:
-            behind = in_flight.has_lasting_backlog() or config.outages.is_tripped
+            behind = in_flight.has_lasting_backlog() or has_lines
         if behind or passed_s > _AWAY_S or outages.lasting({shared.group, config.group}, 0.0) is not None:
             self._owed_s += passed_s
         if self._owed_s > 0:

@@ -432,7 +432,8 @@ class Maintenance:
         config = self._config
         now = time.monotonic()
         was_busy = self._has_retry_work
-        self._execute_without_transaction(self._gap_patience.extend_waits())
+        has_lines = self._last_poll_result is not None and self._last_poll_result.has_lines
+        self._execute_without_transaction(self._gap_patience.extend_waits(has_lines=has_lines))
         with self._in_flight_lock as in_flight:
             room = in_flight.count_keys_to_lease()
             self._has_retry_work = bool(in_flight.duties().leases)

@@ -97,6 +97,24 @@ def skip(world):
 
 
 @step
+def drop(world):
+    """What waits behind a failed message has not begun. Workers are stopped only so that it is known what has gone."""
+    consumer = _chosen(world)
+
+    def waiting():
+        return {one["id"] for one in world.parked() if one["consumer"] == consumer.full_name}
+
+    require(waiting())
+    with world.stopped(relay=False):
+        before = waiting()
+        if answer := world.change("consumers", "drop", consumer.full_name):
+            gone = before - waiting()
+            assert len(gone) <= answer["dropped"]
+            assert not gone & {one["id"] for one in answer["listed"]}
+            excuses.dropped(world, consumer, [world.ledger.events[id] for id in gone])
+
+
+@step
 def erase(world):
     """One of the two keys, with all that is unhandled. Relays are stopped for it, as the guide says."""
     with world.stopped(workers=False):

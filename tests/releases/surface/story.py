@@ -414,6 +414,7 @@ def _repairing(found: Documents, letters: dict[str, dict]) -> None:
         f"keys replace later {_STOCK} --body body.json",
         "keys advance early --consumer shop.history --to 2",
         "consumers reset shop.stock --to earliest --dry-run",
+        "consumers drop shop.stock --dry-run",
         "consumers forget shop.loop --dry-run",
         "consumers forget shop.loop",
         "erase --key discarded --dry-run",

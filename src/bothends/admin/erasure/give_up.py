@@ -3,7 +3,7 @@ killed meanwhile leaves the ties between the key and their ids. What a relay or 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -13,11 +13,11 @@ from bothends.admin.erasure.survey import Arrival, Reader, Row, Survey, Unhandle
 from bothends.admin.keys import Receiver, answer, receiver_of
 from bothends.codecs import erased
 from bothends.repairs.dead_letters import let_key_go
-from bothends.stores import Store
+from bothends.stores import Store, outage_rows
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.operations import dead_letter_rows, erased_rows, inbox_rows, key_rows, key_search
+from bothends.stores.operations import dead_letter_rows, dropped_rows, erased_rows, inbox_rows, key_rows, key_search
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.key_rows import Queue
 from bothends.stores.operations.key_search import EventTable
@@ -35,8 +35,9 @@ def give_up(search: KeySearch, survey: Survey) -> list[Unhandled]:
     """Returns what it has given up. The rest was handled or published meanwhile, or the next survey finds it again."""
     done: set[tuple[str | None, str]] = set()
     unsettled = grouped((row for row in survey.rows if not row.is_settled), lambda row: row.database)
+    not_begun: set[Name] = set()
     for database, rows in unsettled.items():
-        done.update(_give_up_received(search, database, rows))
+        done.update(_give_up_received(search, database, rows, not_begun))
     for reader, arrivals in grouped(survey.expected, lambda one: one.reader).items():
         for some in chunks(arrivals):
             done.update((reader.row.name, id) for id in _try(search, reader.database, partial(_discard_unread, reader, some)))
@@ -45,7 +46,7 @@ def give_up(search: KeySearch, survey: Survey) -> list[Unhandled]:
     awaited: set[str] = set()
     for database in search.databases:
         for some_names in chunks(survey.awaited):
-            awaited.update(_try(search, database, partial(_fail_requests, database.store.admin, some_names)))
+            awaited.update(_try(search, database, partial(_fail_requests, database.store.admin, some_names, not_begun)))
         for row in unsettled.get(database, ()):
             if row.table == "tasks":
                 awaited.update(_try(search, database, partial(_cancel_task, database.store, row.name)))
@@ -68,7 +69,8 @@ def _try(search: KeySearch, database: Database, make: Callable[[], Steps[list[T]
         return []
 
 
-def _fail_requests(admin: AdminSteps, names: Sequence[Name]) -> Steps[list[str]]:
+def _fail_requests(admin: AdminSteps, names: Sequence[Name], not_begun: Container[Name] = ()) -> Steps[list[str]]:
+    yield from erased_rows.fail_not_begun(admin, [name for name in names if name in not_begun])
     yield from erased_rows.erase_results(admin, [], names)
     return [id for _, id in names]
 
@@ -81,9 +83,11 @@ def _cancel_task(store: Store, name: Name) -> Steps[list[str]]:
 # At consumers
 
 
-def _give_up_received(search: KeySearch, database: Database, rows: Sequence[Row]) -> Iterator[tuple[str | None, str]]:
-    """Yields the consumer and the id of each. Takes the last parked messages first: a worker that comes between two
-    transactions must not find a gap."""
+def _give_up_received(
+    search: KeySearch, database: Database, rows: Sequence[Row], not_begun: set[Name]
+) -> Iterator[tuple[str | None, str]]:
+    """Yields the consumer and the id of each, and adds to ``not_begun``. Takes the last parked messages first: a worker that
+    comes between two transactions must not find a gap."""
     admin = database.store.admin
     parked = grouped((row for row in rows if row.table == "parked"), lambda row: row.ref[:-1])
     for (consumer, topic, key, keyed), messages in parked.items():
@@ -91,8 +95,10 @@ def _give_up_received(search: KeySearch, database: Database, rows: Sequence[Row]
         receiver = None if known is None else receiver_of(search.console, known.name)
         queue = Queue(consumer, topic, bool(keyed), key)
         for some in chunks(messages[::-1], _MESSAGES_AT_ONCE):
-            discard = partial(_discard_parked, admin, queue, some, receiver, frees=some[-1] is messages[0])
-            yield from ((known and known.name, id) for id in _try(search, database, discard))
+            discard = partial(_discard_parked, database.store, queue, some, receiver, frees=some[-1] is messages[0])
+            discarded = _try(search, database, discard)
+            not_begun.update(name for name, has_begun in discarded if not has_begun)
+            yield from ((known and known.name, id) for (_, id), _ in discarded)
     for some in chunks([row for row in rows if row.table == "dead_letters"], _MESSAGES_AT_ONCE):
         for consumer, id in _try(search, database, partial(_discard_dead_letters, admin, some)):
             known = search.consumers[database].get(consumer)
@@ -100,11 +106,14 @@ def _give_up_received(search: KeySearch, database: Database, rows: Sequence[Row]
 
 
 def _discard_parked(
-    admin: AdminSteps, queue: Queue, messages: Sequence[Row], receiver: Receiver | None, *, frees: bool
-) -> Steps[list[str]]:
-    ids: list[str] = []
+    store: Store, queue: Queue, messages: Sequence[Row], receiver: Receiver | None, *, frees: bool
+) -> Steps[list[tuple[Name, bool]]]:
+    """Returns the name of each message that it has discarded, and whether that had begun."""
+    admin = store.admin
+    discarded: list[tuple[Name, bool]] = []
     if not (yield from erased_rows.lock_unless_leased(admin, queue)):
-        return ids
+        return discarded
+    not_begun = yield from dropped_rows.not_begun(store, queue.consumer, [(one.name[1], one.ref[-1]) for one in messages])
     for message in messages:
         position = message.ref[-1]
         if (found := (yield from erased_rows.lock_parked(admin, queue, position))) is None:
@@ -115,12 +124,13 @@ def _discard_parked(
         source, id = message.name
         yield from inbox_rows.mark_dead(admin, InboxKey(queue.consumer, id, source))
         yield from inbox_rows.mark_discarded(admin, InboxKey(queue.consumer, id, source))
-        yield from answer(admin, letter, receiver, erased.REPLY)
-        ids.append(id)
+        yield from answer(admin, letter, receiver, erased.NOT_BEGUN_REPLY if position in not_begun else erased.REPLY)
+        discarded.append((message.name, position not in not_begun))
     yield from key_rows.end_lease(admin, queue)
     if frees:
         yield from key_rows.go_on(admin, queue)
-    return ids
+        yield from outage_rows.delete_unused_values(admin, queue.consumer)
+    return discarded
 
 
 def _discard_dead_letters(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[tuple[int, str]]]:

@@ -349,7 +349,7 @@ class KeySearch:
         def is_reply(record: Record, _: str) -> bool:
             headers = {name: value.decode(errors="replace") for name, value in record.headers}
             is_ours = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
-            return is_ours and record.key is None and record.value != erased.REPLY.body
+            return is_ours and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
 
         wanted = Wanted(None, None, REQUEST_ID.encode())
         before = len(self._survey.rows)

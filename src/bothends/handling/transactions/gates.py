@@ -16,6 +16,8 @@ from typing import NamedTuple
 from bothends.handling.transactions.commands import Commands
 from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery, Waiting
+from bothends.handling.transactions.limit_uses import cut_before
+from bothends.handling.transactions.sequences import find_out_of_sequence
 from bothends.handling.transactions.skipped_runs import needs_run
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
@@ -83,6 +85,13 @@ class Gate:
         return ()
 
 
+class _ClosedGate(Gate):
+    """Replaces the gates for messages that were expected not to run. If one must run after all, it passes the gates anew."""
+
+    def find_deadline_s(self, config: ConsumerView, runs: Sequence[Delivery]) -> float | None:
+        return None if runs else math.inf
+
+
 class Passage:
     """Takes the messages of one transaction through the active gates, in the order of the gates."""
 
@@ -99,12 +108,21 @@ class Passage:
             if runnable := list(filter(needs_run, pending)):
                 yield from gate.set_aside(self._config, runnable)
                 wait_behind(pending)
-        part = first_part(pending)
+        part = yield from self._separate_out_of_sequence(first_part(pending))
         for gate in self._gates:
             if any(map(needs_run, part)):
                 part = yield from gate.reserve(self._config, part)
                 wait_behind(part)
         return part
+
+    def _separate_out_of_sequence(self, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
+        """Gives versions that are too early or too old a transaction of their own, in which they take no slot."""
+        runnable = [delivery for delivery in part if delivery.is_runnable]
+        if not (misplaced := (yield from find_out_of_sequence(self._config, runnable))):
+            return part
+        if is_misplaced := runnable[0] in misplaced:
+            self._gates = [_ClosedGate()]
+        return cut_before(part, [delivery for delivery in runnable if (delivery in misplaced) != is_misplaced])
 
     def confirm(self, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Returns the messages that go on after their start marker is written; perhaps none."""

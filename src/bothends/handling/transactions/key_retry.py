@@ -270,13 +270,14 @@ class KeyRetry(HandlerTransaction):
         stored = delivery.stored
         assert stored is not None
         patience_s = self.config.consumer.schema_patience.total_seconds()
-        if stored.parked_s >= patience_s:
+        waited_s = 0.0 if stored.reason == KeyState.WAITING.value else stored.parked_s  # a limit or an outage does not count
+        if waited_s >= patience_s:
             self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), settled)
             return
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         settled.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
         settled.state = KeyState.SCHEMA
-        settled.delay_s = patience_s - stored.parked_s
+        settled.delay_s = patience_s - waited_s
         settled.outcomes.append((delivery, Outcome.PARKED))
 
     def _record_failure(self, delivery: Delivery, failure: Failure, settled: _KeyWrites) -> None:
@@ -322,6 +323,8 @@ class KeyRetry(HandlerTransaction):
             reused = yield from find_reused_ids(self.config, done)
             if names := [d.name for d in done if d not in reused]:
                 yield from self.inbox.take(number, names)
+        if settled.state is KeyState.SCHEMA:
+            yield from self.inbox.begin_schema_patience(number, key)
         if settled.postponed is not None:
             yield from self.inbox.postpone(number, settled.postponed)
         if settled.waiting is not None:

@@ -7,18 +7,16 @@ another worker applies that version and finds no message to wake.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from bothends.core.consuming import fingerprint_of_reason
 from bothends.core.states import Outcome
 from bothends.errors import Undecodable
+from bothends.handling.transactions.consumer_view import ConsumerView
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.common.sequences import Entity, may_be_parked
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
-
-if TYPE_CHECKING:
-    from bothends.handling.transactions.consumer_config import ConsumerConfig
 
 __all__ = ["OutOfSequence", "find_out_of_sequence", "record_versions"]
 
@@ -33,7 +31,7 @@ class OutOfSequence(NamedTuple):
     wait_s: float = 0.0
 
 
-def find_out_of_sequence(config: ConsumerConfig, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequence]]:
+def find_out_of_sequence(config: ConsumerView, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequence]]:
     """Locks the entities, and returns the messages that must not run if the others run in the given order."""
     versions = {delivery: delivery.sequence for delivery in runs if delivery.sequence is not None}
     if not versions:
@@ -52,7 +50,7 @@ def find_out_of_sequence(config: ConsumerConfig, runs: Sequence[Delivery]) -> St
 
 
 def _decide_on_version_gap(
-    config: ConsumerConfig, delivery: Delivery, entity: Entity, version: int, applied: int
+    config: ConsumerView, delivery: Delivery, entity: Entity, version: int, applied: int
 ) -> Steps[OutOfSequence]:
     consumer = config.consumer
     was = delivery.stored
@@ -72,7 +70,7 @@ def _decide_on_version_gap(
     return OutOfSequence(Outcome.DEAD, stored)
 
 
-def record_versions(config: ConsumerConfig, outcomes: Sequence[tuple[Delivery, Outcome]]) -> Steps[None]:
+def record_versions(config: ConsumerView, outcomes: Sequence[tuple[Delivery, Outcome]]) -> Steps[None]:
     """Stores the versions that this transaction has applied. Must follow its parking, since it may wake those messages."""
     return config.store.sequences.advance(
         config.number,

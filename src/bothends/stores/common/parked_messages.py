@@ -230,6 +230,12 @@ class ParkingSteps(ABC):
             delay_s=delay_s,
         )
 
+    def begin_schema_patience(self, consumer: int, key: OrderingKey) -> Steps[None]:
+        """Inside, after ``hold``. Lets the key's messages that were in a wait queue count as parked from now on."""
+        yield self._of(
+            f"update {{s}}.parked set reason = 'behind', parked_at = {{now}} where {KEY} and reason = 'waiting'", consumer, key
+        )
+
     def wake_schema(self, consumer: int) -> Steps[None]:
         """Alone. Makes keys in state ``schema`` due: a worker runs that may know the newer version. Skips keys that
         a transaction has locked. May be repeated."""

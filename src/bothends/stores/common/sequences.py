@@ -90,6 +90,16 @@ class SequenceSteps:
         )
         return {Entity(topic, key): reached for topic, key, reached in found.rows}
 
+    def read(self, consumer: int, entities: Iterable[Entity]) -> Steps[dict[Entity, int]]:
+        """Alone. Returns what ``lock`` does, and only reads."""
+        found = yield self._texts.sql(
+            "select t, k, (select reached from {s}.sequences where consumer = :consumer and topic = t and key = k) "
+            "from {rows:given t text, k text}",
+            consumer=consumer,
+            given=json.dumps([{"t": topic, "k": key} for topic, key in set(entities)]),
+        )
+        return {Entity(topic, key): reached or 0 for topic, key, reached in found.rows}
+
     def advance(self, consumer: int, entities: Mapping[Entity, int]) -> Steps[None]:
         """Inside, after ``lock``. Stores the numbers, and makes those messages due whose gap is closed now."""
         for entity, reached in entities.items():

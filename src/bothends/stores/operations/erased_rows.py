@@ -17,6 +17,7 @@ from bothends.stores.common.parked_messages import KEY, Name
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.kept_events import now_s
 from bothends.stores.operations import saga_rows
+from bothends.stores.operations.dropped_rows import IS_LEASED, LEASE_MAX_S
 from bothends.stores.operations.key_rows import Queue
 from bothends.stores.operations.key_search import AT_REST, DUE_SOON_S, EventTable, Mention
 from bothends.stores.rows import pack_headers
@@ -32,6 +33,7 @@ __all__ = [
     "erase_mention",
     "erase_results",
     "erase_task",
+    "fail_not_begun",
     "is_beyond_relays",
     "lock_parked",
     "lock_unless_leased",
@@ -40,8 +42,6 @@ __all__ = [
 
 _ID, _TYPE = 3, 5
 """Positions in a kept event."""
-_LEASE_MAX_S = 3_600.0
-"""A lease that ends later was written before the clock was set back."""
 _OF_CONSUMERS = "consumer {any:consumers}"
 _RESULTS = {
     "effects": (
@@ -50,7 +50,7 @@ _RESULTS = {
     ),
     "inbox": (f"{_OF_CONSUMERS} and (id, source) in {{names}} and result <> :result", "result = :result"),
     "requests": (
-        "(id, source) in {names} and (reply is null or reply <> :reply)",
+        "(id, source) in {names} and (reply is null or reply not in (:reply, :not_begun))",
         "reply = :reply, reply_type = :type, reply_version = :version, replied_at = coalesce(replied_at, {now})",
     ),
 }
@@ -59,6 +59,7 @@ _ERASED = {
     "error": erased.ERROR,
     "result": erased.RESULT,
     "reply": erased.REPLY.body,
+    "not_begun": erased.NOT_BEGUN_REPLY.body,
     "type": erased.REPLY.type,
     "version": erased.REPLY.version,
 }
@@ -126,11 +127,10 @@ def erase_kept(admin: AdminSteps, page: int, ids: Collection[str]) -> Steps[None
 def lock_unless_leased(admin: AdminSteps, queue: Queue) -> Steps[bool]:
     """Locks a waiting key, which no worker can then lease. Returns False if one has a lease on it already."""
     found = yield admin.sql(
-        "select lease_until > {leaseclock} and lease_until < {lease:longest_s} "
-        f"from {{s}}.blocked_keys where {KEY} {{lock}}",
+        f"select {IS_LEASED} from {{s}}.blocked_keys where {KEY} {{lock}}",
         **queue._asdict(),
         **admin.lease_clock(),
-        longest_s=_LEASE_MAX_S,
+        longest_s=LEASE_MAX_S,
     )
     return not any(is_leased for (is_leased,) in found.rows)
 
@@ -241,6 +241,14 @@ def erase_results(admin: AdminSteps, consumers: Collection[int], names: Sequence
         yield from _erase_spent_decisions(admin)
     for table, (condition, change) in _RESULTS.items():
         yield admin.change(f"update {{s}}.{table} set {change} where {condition}", **params)
+
+
+def fail_not_begun(admin: AdminSteps, names: Sequence[Name]) -> Steps[None]:
+    """Tells the callers that wait for these requests that they were not carried out."""
+    params = _ERASED | admin.names(names) | {"reply": erased.NOT_BEGUN_REPLY.body}
+    yield admin.change(
+        f"update {{s}}.requests set {_RESULTS['requests'][1]} where (id, source) in {{names}} and reply is null", **params
+    )
 
 
 def waiting_requests(admin: AdminSteps, names: Sequence[Name]) -> Steps[list[Name]]:

@@ -308,8 +308,10 @@ def mentions(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[list[Men
     )
     found += [Mention("audit", (id, "scheduled")) for (id,) in steered.rows]
     audited = yield admin.sql(
-        "select id, detail from {s}.audit where verb in ('keys retry', 'keys skip', 'keys replace', 'keys advance') "
-        f"and substr(target, 1, length(cast(:target as {{type:text}}))) = :target limit {_MENTIONS_MAX}",
+        "select id, detail from {s}.audit where (verb in ('keys retry', 'keys skip', 'keys replace', 'keys advance') "
+        "and substr(target, 1, length(cast(:target as {type:text}))) = :target) or (verb = 'consumers drop' "
+        f"and substr(target, 1, length(cast(:value as {{type:text}}))) = :value) limit {_MENTIONS_MAX}",
+        value=f"value {shown(key)} of ",
         target=f"key {shown(key)} of "[:1_000],
     )
     return found + [

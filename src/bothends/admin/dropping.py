@@ -1,0 +1,168 @@
+"""Drops a consumer's parked messages that are not begun, one page in each transaction."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+
+from bothends.admin.console import Database
+from bothends.admin.keys import Receiver
+from bothends.asking.reply_rows import reply_row
+from bothends.codecs.erased import NOT_BEGUN_REPLY
+from bothends.codecs.requests import REPLY_TO
+from bothends.core.display import shown
+from bothends.core.limits import Use
+from bothends.core.times import rfc3339
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, read_stored
+from bothends.handling.transactions.limit_uses import find_circuit_use, find_uses
+from bothends.legacy.formats import as_carried
+from bothends.repairs.audit import Actor, audit, consumer_row
+from bothends.repairs.errors import Refused
+from bothends.stores.carried_over import carried
+from bothends.stores.common.sequences import Entity
+from bothends.stores.kept_events import now_s
+from bothends.stores.operations import dropped_rows
+from bothends.stores.rows import StoredMessage
+from bothends.stores.steps import Steps
+
+__all__ = ["WHY_LEFT", "Drop", "Report"]
+
+LISTED_MAX = 100
+WHY_LEFT = {
+    "begun": "a run has begun, and its outcome may be unknown; let it end, or give it up with `bothends keys skip`",
+    "undo": "a saga needs this undo",
+    "busy": "a worker has its key right now; run this command again, if necessary after `bothends consumers pause`",
+    "unreadable": "this code cannot read its value or version; use the application of the newest workers",
+    "version_gap": "an earlier version of its entity is not handled yet; run this command again afterwards",
+}
+_Page = dict[StoredMessage, Delivery]
+
+
+@dataclass
+class Report:
+    """What a pass has dropped and left, or would. ``listed`` has the first ``LISTED_MAX`` messages for each reason."""
+
+    dropped: int = 0
+    answered: int = 0
+    left: Counter[str] = field(default_factory=Counter)
+    listed: list[dict[str, str]] = field(default_factory=list)
+
+
+class Drop:
+    """Works on the messages that are parked when it is created. Raises Refused for a consumer whose messages are answers."""
+
+    def __init__(self, database: Database, name: str, receiver: Receiver | None, value: str | None) -> None:
+        if receiver is None:
+            raise Refused(f"this application does not declare {name}; name its own with --app, or `bothends consumers forget`")
+        if receiver.declared.is_bare:
+            raise Refused(f"{name} receives answers, which must not be lost; to end a saga, run `bothends sagas abort`")
+        self._database = database
+        self._store = database.store
+        self._row = database.ask(consumer_row(self._store.admin, name))
+        self._consumer = as_carried(receiver.declared, database.ask(carried(self._store.admin, self._row)))
+        self._outbox = receiver.outbox
+        self._digest = None if value is None else Use.of_value("", value, is_secret=True).digest
+        self.matches = Counter[Use]()
+        """How many messages have the value, by the first limit that reads it. The dry run counts them."""
+        self._simulated: dict[Entity, int] = {}
+        """The versions that entities would have reached in the dry run."""
+        self.parked, self._last_position = database.ask(dropped_rows.extent(self._store.admin, self._row.id))
+
+    def dry_run(self, advance: Callable[[int], object]) -> Report:
+        report = Report()
+        for page in self._pages(advance, self.matches):
+            self._count(report, page, self._database.ask(self._decide(page, is_dry=True)))
+        return report
+
+    def run(self, planned: Report, actor: Actor, advance: Callable[[int], object]) -> Report:
+        """Writes the audit row first, so that an interrupted command has one too."""
+        labels = {use.label for use in self.matches}
+        value = labels.pop() if len(labels) == 1 and all(labels) else f"sha256:{self._digest}"
+        target = self._row.name if self._digest is None else f"value {value} of {self._row.name}"
+        detail = {"messages": planned.dropped, "left": dict(planned.left)}
+        self._database.transact(partial(audit, self._store.admin, actor, "consumers drop", target, detail))
+        report = Report()
+        for page in self._pages(advance, Counter()):
+            self._count(report, page, self._database.transact(partial(self._drop, page)))
+        return report
+
+    def _pages(self, advance: Callable[[int], object], matches: Counter[Use]) -> Iterator[_Page]:
+        """Decodes outside of any transaction, since that runs the application's code."""
+        after = None
+        while read := self._database.ask(self._read(after)):
+            after = read[-1].stored
+            page = {one.stored: one for one in read if one.stored is not None and self._is_meant(one, matches)}
+            if page:
+                yield page
+            advance(len(read))
+
+    def _read(self, after: StoredMessage | None) -> Steps[list[Delivery]]:
+        found = yield from dropped_rows.page(self._store.admin, self._row.id, after, self._last_position)
+        return [read_stored(self._consumer, stored) for stored in found]
+
+    def _is_meant(self, delivery: Delivery, matches: Counter[Use]) -> bool:
+        """A message whose value cannot be read may be meant, and is listed."""
+        if self._digest is None or delivery.decoded is not DecodeResult.RUN:
+            return True
+        uses = [*find_uses(self._consumer, delivery), find_circuit_use(self._consumer, delivery)]
+        found = [use for use in uses if use is not None and use.digest == self._digest]
+        matches.update(found[:1])
+        return bool(found) or delivery.decoded is not DecodeResult.RUN
+
+    def _drop(self, page: _Page) -> Steps[dict[StoredMessage, str]]:
+        """Returns why messages were left."""
+        admin = self._store.admin
+        heads = yield from dropped_rows.lock_idle_keys(admin, self._row.id, {stored.queue for stored in page})
+        idle = {stored: one for stored, one in page.items() if stored.queue in heads}
+        left = dict.fromkeys(page.keys() - idle.keys(), "busy") | (yield from self._decide(idle, is_dry=False))
+        if dropped := [stored for stored in page if stored not in left]:
+            yield from dropped_rows.delete(admin, self._row.id, dropped, heads)
+        if requests := [stored for stored in dropped if self._is_request(page[stored])]:
+            reply = partial(reply_row, reply=NOT_BEGUN_REPLY, now=rfc3339((yield from now_s(admin))))
+            source, allowed = self._consumer.service.source, self._consumer.reply_to
+            rows = [reply(one.id, dict(page[one].record.headers), source=source, allowed=allowed) for one in requests]
+            if addressed := [row for row in rows if row is not None]:
+                yield from self._outbox.add(addressed)
+        return left
+
+    def _decide(self, page: _Page, *, is_dry: bool) -> Steps[dict[StoredMessage, str]]:
+        """Returns why messages must stay. The versions of the others count as handled, or later ones would wait for them."""
+        waiting = yield from dropped_rows.not_begun(self._store, self._row.id, [(one.id, one.position) for one in page])
+        has_order = self._consumer.sequenced and self._consumer.gap != "pass"
+        left = {}
+        for stored, delivery in page.items():
+            if stored.position not in waiting:
+                left[stored] = "begun"
+            elif stored.id.endswith(".undo") and self._is_request(delivery):  # see ``core.sagas.message_id``
+                left[stored] = "undo"
+            elif delivery.decoded is not DecodeResult.RUN and (has_order or self._digest is not None):
+                left[stored] = "unreadable"
+        versions = {stored: one.sequence for stored, one in page.items() if one.sequence is not None and stored not in left}
+        if has_order and versions:
+            sequences = self._store.sequences
+            before = yield from (sequences.read if is_dry else sequences.lock)(self._row.id, [e for e, _ in versions.values()])
+            reached = self._simulated if is_dry else {}
+            for stored, (entity, version) in sorted(versions.items(), key=lambda pair: pair[1]):
+                if version > (latest := reached.get(entity, before[entity])) + 1:
+                    left[stored] = "version_gap"
+                elif version > latest:
+                    reached[entity] = version
+            if not is_dry:
+                yield from sequences.advance(self._row.id, reached)
+        return left
+
+    def _is_request(self, delivery: Delivery) -> bool:
+        is_command = delivery.handler is None or delivery.handler.event.command
+        return is_command and REPLY_TO in dict(delivery.record.headers)
+
+    def _count(self, report: Report, page: _Page, left: dict[StoredMessage, str]) -> None:
+        for stored, delivery in page.items():
+            if (why := left.get(stored)) is None:
+                report.dropped += 1
+                report.answered += self._is_request(delivery)
+                continue
+            report.left[why] += 1
+            if report.left[why] <= LISTED_MAX:
+                report.listed.append({"why": why, "key": shown(stored.queue.key) or "", "id": stored.id, "type": stored.type})
