@@ -43,7 +43,7 @@ def test_a_job_that_is_renamed_without_an_alias_keeps_health_red(bothends, shelf
     leave_work(shelf, old)
     start(shelf, f"{prefix}inventory.count", service="inventory")
     found = findings(bothends, old)
-    assert found.keys() == {"dead_letters", "no_worker"}
+    assert found.keys() == {"dead_letters", "no_worker", "work_stranded"}
     assert "does not declare it" in found["no_worker"]
     assert old in bothends(*found["dead_letters"].strip("`").split()[1:])
     assert "uses the inbox without a worker" not in bothends("status")

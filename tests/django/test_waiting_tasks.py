@@ -38,15 +38,6 @@ from bothends.django.testing import Harness
 from shop.tasks import *
 
 class Cases(TestCase):
-    def test_a_cancelled_call_takes_no_slot(self):
-        with Harness() as harness:
-            cancelled = [note.enqueue(str(n)) for n in range(3)]
-            self.assertTrue(all([backend.cancel(one.id) for one in cancelled]))
-            note.enqueue("kept")
-            free.enqueue("free")
-            harness.settle()
-        self.assertEqual([one.name for one in Effect.objects.order_by("id")], ["kept", "free"])
-
     def test_equal_calls_join_one_that_has_sent_nothing(self):
         with Harness() as harness:
             first = down.enqueue(True)
@@ -82,10 +73,10 @@ def wait_for_rows(project, table, count, condition="true"):
     project.until(lambda: project.sql(f"select count(*) from {project.table(table)} where {condition}") == [(count,)])
 
 
-def test_the_harness_has_the_rules_of_a_worker(on_sqlite):
+def test_the_harness_joins_calls_as_a_worker_does(on_sqlite):
     prepare(on_sqlite)
     on_sqlite.write("shop/tests.py", CASES)
-    assert "Ran 4 tests" in on_sqlite.manage("test")
+    assert "Ran 3 tests" in on_sqlite.manage("test")
 
 
 def test_cancelled_calls_take_no_slot_and_equal_calls_join_one_that_waits(project):

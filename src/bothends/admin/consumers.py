@@ -8,7 +8,7 @@ from typing import Any
 
 from bothends.admin.console import Console
 from bothends.admin.left_behind import is_replaced
-from bothends.admin.owed import REMEDY, count_owed, describe_owed
+from bothends.admin.owed import REMEDY, describe_owed
 from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError
 from bothends.repairs.audit import Actor, audit, consumer_row
@@ -139,23 +139,21 @@ def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Ow
     return None
 
 
-def forget(
-    admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False, owed: Mapping[Owed, int] = {}
-) -> Steps[None]:
+def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False) -> Steps[None]:
     """Marks a consumer as forgotten. From then on no name leads to it, and ``purge_forgotten`` removes its rows.
 
-    Events that it emitted and audit rows stay. Raises Refused if it has parked messages or open dead letters, or is still
-    ``owed`` work, unless ``unhandled`` is true.
+    Events that it emitted and audit rows stay. Raises Refused if it has parked messages or open dead letters, unless
+    ``unhandled`` is true.
     """
     row = yield from consumer_row(admin, name)
     counts = yield from belongings(admin, row.id)
-    if not unhandled and (refusal := unhandled_work(row.name, counts, owed)):
+    if not unhandled and (refusal := unhandled_work(row.name, counts, {})):
         raise Refused(refusal)
     if row.handled and row.topics:
         types = [*(yield from functions_of(admin, row.id)), *(yield from seen(admin, "received", row.id))]
         yield from answered.note_retired(admin, types)
     yield from consumer_rows.mark_forgotten(admin, row.id)
-    yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts, **count_owed(owed)})
+    yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts})
 
 
 def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:

@@ -25,7 +25,7 @@ from bothends.registry import Registry
 from bothends.service import Service
 from bothends.versions import chain, check_upcasters
 
-__all__ = ["Contract", "add_owed", "compare"]
+__all__ = ["Contract", "compare", "find_owed_versions"]
 
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
@@ -54,22 +54,18 @@ def compare(app: App, folder: Path, compat: Compat) -> list[Contract]:
     return sorted(found, key=lambda contract: contract.path)
 
 
-def add_owed(console: Console, folder: Path, contracts: list[Contract]) -> list[Contract]:
-    """Adds a break for each version that is still owed, although a handler no longer reads it. The databases are opened only
-    if a handler has given up a version. Raises as ``Console.database`` does."""
+def find_owed_versions(console: Console, folder: Path) -> Iterator[Contract]:
+    """Yields a broken contract for each version that is still owed, although a handler no longer reads it. The databases are
+    opened only if a handler has given up a version. Raises as ``Console.database`` does."""
     read = [chain(handler.event, "up")[-1] for consumer in console.app.declared() for handler in consumer.handlers.values()]
     oldest = dict(sorted((event.type, event.version) for event in read if event.version > 1))
     declared = [event for service in console.app.services for event in _declared(service)]
     sent_with_newer = {(older.type, older.version) for event in declared for older in chain(event, "down")[1:]}
-    found = {contract.path: contract for contract in contracts}
     for owed in read_all(console.databases()).values() if oldest else ():
         for one, count in owed.items():
             if one.version < oldest.get(one.type, 0) and (one.type, one.version) not in sent_with_newer:
-                path = _path(folder, one.type, one.version)
-                found.setdefault(path, Contract(path, "undeclared")).breaks.append(
-                    f"a handler no longer reads this version, but is still owed {describe_owed({one: count})}"
-                )
-    return sorted(found.values(), key=lambda contract: contract.path)
+                why = f"a handler no longer reads this version, but is still owed {describe_owed({one: count})}"
+                yield Contract(_path(folder, one.type, one.version), "undeclared", breaks=[why])
 
 
 def _path(folder: Path, type: str, version: int) -> Path:

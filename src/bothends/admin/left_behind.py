@@ -1,5 +1,5 @@
-"""Finds unfinished work that no application may report: its consumer belongs to no service of this one, and has no live
-worker."""
+"""Finds dead and parked messages that no application may report: their consumer belongs to no service of this one, and has no
+live worker."""
 
 from __future__ import annotations
 
@@ -8,14 +8,12 @@ from typing import Literal
 
 from bothends.admin import causes
 from bothends.admin.health import HealthFinding
-from bothends.admin.owed import describe_owed
 from bothends.core.display import amount
 from bothends.service import Consumer
 from bothends.stores.consumers import Recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
 from bothends.stores.operations.line_rows import count_waiting
-from bothends.stores.operations.owed import Owed
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
@@ -27,7 +25,7 @@ _SIDE_BY_SIDE_S = 86_400.0
 
 
 def left_behind(
-    admin: AdminSteps, others: Sequence[Recorded], declared: Mapping[Consumer, Recorded | None], owed: Mapping[Owed, int]
+    admin: AdminSteps, others: Sequence[Recorded], declared: Mapping[Consumer, Recorded | None]
 ) -> Steps[tuple[list[HealthFinding], list[HealthFinding]]]:
     """Returns findings and warnings about the consumers ``others``. One that looks like a ``declared`` consumer under another
     service or group prefix is a finding. The rest may be another application's, and are warnings."""
@@ -41,15 +39,13 @@ def left_behind(
         letters = yield from causes.of_consumer(admin, number)
         dead = letters["dead"] - letters["dead_on_hold"]
         parked = (yield from consumer_counts.parked(admin, number, COUNT_MAX)) or (yield from count_waiting(admin, number))
-        own = {one: count for one, count in owed.items() if one.consumer == number}
-        if dead or parked or own:
+        if dead or parked:
             successor = yield from _successor(admin, row, declared, started_s, age_s)
             (warnings if successor is None else findings).append(
                 HealthFinding(
                     row.name,
                     f"it has {amount(dead, 'dead letter')} and {amount(parked, 'parked message')}, but no live worker, and "
-                    "this application does not declare it"
-                    + (f"; it is still owed at least {describe_owed(own)}" if own else ""),
+                    "this application does not declare it",
                     f"`bothends dead list --consumer {row.name}` shows the dead letters. If it is another application's, "
                     f"start that one. {_remedy(row, successor)}",
                     "left_behind",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from bothends.admin.console import Console, Database
 from bothends.admin.health import HealthFinding
@@ -12,52 +12,37 @@ from bothends.core.message_names import TASK_TYPE
 from bothends.stores.consumers import Recorded, functions_of
 from bothends.stores.operations.owed import Owed, find_owed
 
-__all__ = ["REMEDY", "OwedByDatabase", "count_owed", "describe_owed", "left_by", "read_all", "stranded"]
+__all__ = ["REMEDY", "describe_owed", "left_by", "read_all", "stranded"]
 
 OwedByDatabase = Mapping[Database, Mapping[Owed, int]]
 REMEDY = (
     "declare the consumer or task queue again until that work is done, or cancel the work; `bothends scheduled list` and "
     "`bothends sagas list` show it"
 )
-_NAMED_MAX = 5
 
 
 def read_all(databases: Sequence[Database]) -> OwedByDatabase:
     return {one: one.ask(find_owed(one.store.admin, whole=True)) for one in databases}
 
 
-def count_owed(owed: Mapping[Owed, int]) -> dict[str, int]:
-    """Returns the fields for the report of ``forget``: ``sagas`` for open instances, and ``owed`` for the rest."""
-    counts = Counter[str]()
-    for one, count in owed.items():
-        counts["sagas" if one.kind == "open instance" else "owed"] += count
-    return counts
-
-
 def describe_owed(owed: Mapping[Owed, int]) -> str:
     parts = [amount(count, one.kind) + (f" for {one.type} in {one.topic}" if one.topic else "") for one, count in owed.items()]
-    return ", ".join(parts[:_NAMED_MAX]) + (", and more" if len(parts) > _NAMED_MAX else "")
+    return ", ".join(parts[:5]) + (", and more" if len(parts) > 5 else "")
 
 
 def left_by(console: Console, database: Database, row: Recorded, owed: OwedByDatabase) -> Counter[Owed]:
     """Returns what is owed to a consumer that has left the code: its own work, and events that only it would handle."""
     types = database.ask(functions_of(database.store.admin, row.id))  # empty if an early release has run it
-    found = Counter({one: count for one, count in owed.get(database, {}).items() if one.consumer == row.id})
-    for one, count in _without_handler(console, owed).items():
-        if one.topic in row.topics and (one.type in types or not types):
-            found[one] = count
-    return found
+    own = Counter({one: count for one, count in owed[database].items() if one.consumer == row.id})
+    events = _without_handler(console, owed).items()
+    return own + Counter({one: count for one, count in events if one.topic in row.topics and (one.type in types or not types)})
 
 
-def stranded(console: Console, gone: Mapping[str, Database], owed: OwedByDatabase) -> list[HealthFinding]:
+def stranded(console: Console, gone: Collection[str], owed: OwedByDatabase) -> list[HealthFinding]:
     """Finds what is owed to the consumers ``gone``, and calls for a task queue that is not declared. Other events without
     a handler are no finding, since another application may read their topic."""
-    left = {
-        name: left_by(console, database, row, owed)
-        for name, database in gone.items()
-        for row, _, _ in console.owned(database)
-        if row.name == name
-    }
+    rows = [(database, row) for database in owed for row, _, _ in console.owned(database) if row.name in gone]
+    left = {row.name: left_by(console, database, row, owed) for database, row in rows}
     queues = {one.service.name for one in console.app.declared() if one.fed_by_service}
     for one, count in _without_handler(console, owed).items():
         if one.type == TASK_TYPE and one.topic.partition(".")[0] in queues and not any(one in some for some in left.values()):

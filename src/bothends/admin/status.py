@@ -112,8 +112,7 @@ class _Reading:
         placed = [(consumer, self._consumer_databases[consumer["consumer"]]) for consumer in self._consumers]
         for where, what in self._hooks.add_troubles(console, placed, self._outbox_databases).items():
             self._unknown.append(unreachable(where, what))
-        readers = [(one, database) for one, database in placed if one["topics"]]  # `no_worker` reports the open run of a job
-        gone = {one["consumer"]: database for one, database in readers if not (one["declared"] or one["worker_alive"])}
+        gone = {one["consumer"] for one in self._consumers if not (one["declared"] or one["worker_alive"])}
         self._left_behind += stranded(console, gone, self._owed)
         names = {name for consumer in console.app.declared() for name in console.names(consumer)}
         names |= {consumer["group"] for consumer in self._consumers if consumer["consumer"] in names}
@@ -133,8 +132,8 @@ class _Reading:
         """Also notes what is left behind in its database."""
         outbox = database.ask(outbox_status(database.store.admin))
         outbox["troubles"] += map(troubles.as_json, failovers.losses(self._console, service, database, self._unknown))
-        owed = self._owed[database] = database.ask(find_owed(database.store.admin, whole=False))
-        namesakes, strangers = _left_in(self._console, database, self._chosen, owed)
+        self._owed[database] = database.ask(find_owed(database.store.admin, whole=False))
+        namesakes, strangers = _left_in(self._console, database, self._chosen)
         self._left_behind += namesakes
         self._warnings += strangers
         return {"name": service.name, "database": mask(database.store.url), **outbox}
@@ -170,17 +169,13 @@ class _Reading:
         self._consumer_databases[consumer["consumer"]] = database
 
 
-def _left_in(
-    console: Console, database: Database, service: str | None, owed: dict[Owed, int]
-) -> tuple[list[HealthFinding], list[HealthFinding]]:
+def _left_in(console: Console, database: Database, service: str | None) -> tuple[list[HealthFinding], list[HealthFinding]]:
     """Leaves out the rows of this application's services that have another URL. It may lead to this database with another
     role, or to a copy that has taken their messages along."""
     rows = console.owned(database)
     ours = tuple(map(console.prefix, console.app.services))
     others = [row for row, owner, _ in rows if owner is None and not row.name.startswith(ours)]
-    if not others:
-        return [], []
-    return database.ask(left_behind(database.store.admin, others, console.started(database, service), owed))
+    return database.ask(left_behind(database.store.admin, others, console.started(database, service))) if others else ([], [])
 
 
 def _consumers_of(console: Console, service: Service, database: Database, hooks: StatusHooks) -> list[ConsumerStatus]:

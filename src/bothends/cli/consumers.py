@@ -10,7 +10,7 @@ import typer
 from bothends.admin import consumers as operations
 from bothends.admin import resets
 from bothends.admin.console import actor, console
-from bothends.admin.owed import count_owed, left_by, read_all
+from bothends.admin.owed import left_by, read_all
 from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
 from bothends.cli.consumers_drop import drop_
@@ -117,8 +117,7 @@ def forget_(
         name, group = (consumer, consumer) if row is None else (row.name, row.group)
         database = found.database(service)
         queued = {} if row is None else left_behind(found, service, row, adopt=adopt)
-        databases = [database] if unhandled else found.databases()
-        owed = {} if row is None else left_by(found, database, row, read_all(databases))
+        owed = {} if row is None or unhandled else left_by(found, database, row, read_all(found.databases()))
         counts = (
             {}
             if row is None
@@ -126,7 +125,6 @@ def forget_(
                 **database.ask(operations.belongings(database.store.admin, row.id)),
                 **operations.unread_retries(found, service, row),
                 **(queued or {}),
-                **count_owed(owed),
             }
         )
         report = {"consumer": name, "group": group, **counts}
@@ -149,9 +147,8 @@ def forget_(
             found.broker(service).forget(group)
             forget_manifests(found.broker(service), group, () if row is None else row.topics)
         if row is not None:
-            admin = database.store.admin
-            database.transact(lambda: operations.forget(admin, name, actor(by, reason), unhandled=unhandled, owed=owed))
-            purge_forgotten(database.connection, admin, purged=Purged())
+            database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
+            purge_forgotten(database.connection, database.store.admin, purged=Purged())
     left = f"; {stays}" if queued is None else ""
     as_json(with_capped(report)) if json else say(f"{name} is forgotten{left}")
 

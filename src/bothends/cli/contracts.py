@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.contracts import Contract, add_owed, compare
+from bothends.admin.contracts import Contract, compare, find_owed_versions
 from bothends.cli.options import AppArgument, AppOption, Json
 from bothends.cli.output import as_json, complain, copyable, note, say
 from bothends.core.compatibility import Compat
@@ -65,7 +65,7 @@ def _outdated(name: str | None, folder: Path, compat: Compat, json: bool) -> lis
     with console(name) as opened:
         found = compare(opened.app, folder, compat)
         try:
-            found = add_owed(opened, folder, found)
+            found += find_owed_versions(opened, folder)
         except (ConfigError, StoreUnavailable) as error:
             note(f"scheduled events and sagas were not checked for versions that handlers no longer read: {error}")
     if json:

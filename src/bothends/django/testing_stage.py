@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Mapping
 from typing import Any, TypeVar
 
 from django.db import connections
@@ -47,15 +46,7 @@ class DjangoStage(Stage):
         assert real is not None
         self._kept.callback(setattr, service, "orm", real)
         service.orm = lambda consumer: real(consumer) if consumer.is_async else BorrowingOrm(consumer.name, own)
-        for consumer in service.consumers.values():
-            if (find := consumer.find_cancelled) is not None:
-                self._kept.callback(setattr, consumer, "find_cancelled", find)
-                consumer.find_cancelled = partial(self._in_test_database, find)
         super()._open(resources)
-
-    def _in_test_database(self, work: Callable[..., Steps[T]], _: object, *arguments: object) -> Steps[T]:
-        yield from ()
-        return self._run(work(self._store.admin, *arguments))
 
     def publish(self) -> bool:
         while self._run(self._store.timers.fire_inside()):

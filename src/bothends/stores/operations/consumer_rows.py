@@ -8,6 +8,7 @@ from bothends.stores.consumers import CONSUMERS_MAX
 from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.meta import DATABASE_ID
 from bothends.stores.operations.queries import counted
+from bothends.stores.operations.saga_rows import count_open
 from bothends.stores.steps import Steps
 
 __all__ = ["ListedConsumer", "belongings", "change_identity", "every", "mark_forgotten", "set_paused"]
@@ -60,7 +61,7 @@ def change_identity(admin: AdminSteps, identity: str) -> Steps[None]:
 
 def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     """Counts a consumer's rows by kind, up to ``COUNT_MAX``: ``inbox``, ``effects``, ``parked``, and ``dead`` for open dead
-    letters. ``missing`` is there only if events are missing."""
+    letters. ``missing`` and ``sagas`` are there only if events are missing, or instances open."""
     counts = {}
     for kind, rows in (
         ("inbox", "inbox where"),
@@ -69,6 +70,8 @@ def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
         ("dead", "dead_letters where state = 'open' and"),
     ):
         counts[kind] = yield from counted(admin, f"{{s}}.{rows} consumer = :consumer", consumer=consumer)
+    if instances := (yield from count_open(admin, consumer)):
+        counts["sagas"] = instances
     lost = yield admin.sql(
         "select cast(sum(count) as {type:bigint}) from {s}.manifests where consumer = :consumer and missing = true",
         consumer=consumer,

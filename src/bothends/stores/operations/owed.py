@@ -22,7 +22,6 @@ __all__ = ["SAMPLE", "Owed", "find_owed"]
 
 SAMPLE = 400
 """Rows of each table, and instances of each saga, that a partial search reads. It is also the size of a page of instances."""
-_ALL = 2**62
 _NOT_CANCELLED = (
     f"coalesce(case when type = '{TASK_TYPE}' then (select state from {{s}}.tasks t where t.id = e.id and t.source = e.source) "
     "end, '') <> 'cancelled'"
@@ -53,7 +52,7 @@ def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[Owed, int]]:
         rows = table if whole else f"(select * from {table} o {order} limit {SAMPLE})"
         groups = yield admin.sql(
             f"select count(*), topic, type, version from {rows} e where {condition} group by topic, type, version",
-            scan_max=_ALL if whole else SAMPLE,
+            scan_max=2**62 if whole else SAMPLE,
         )
         found.update({Owed._make((kind, *names, None)): count for count, *names in groups.rows})
     sagas = yield from find_consumers(admin)
