@@ -20,7 +20,7 @@ MINUTES ?= 10
 CASES := kills freezes overlap outage handlers failing-key provider drop delay half-close stop leader full-disk clock slot server \
 	promote requests loops imports timers documents redis-flushed topic-deleted mosquitto-killed sagas-kafka sagas-sqs sagas-mqtt
 
-.PHONY: help env demo marketplace test test-changed test-all areas costs planted prepared compiled versions newest models histories histories-postgresql lint format types imports budgets docs pictures check bench bench-peers prove soak services services-down release lock clean
+.PHONY: help env demo marketplace test test-changed test-all areas costs planted prepared compiled versions newest models histories histories-features histories-postgresql lint format types imports budgets docs pictures check bench bench-peers prove soak services services-down release lock clean
 
 help: ## list the tasks
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-15s %s\n", $$1, $$2}'
@@ -93,6 +93,9 @@ models: $(STAMP) ## let hypothesis look for histories of several relays and work
 histories: $(STAMP) ## search all pairs and the telling triples of steps; longer histories: MINUTES=60 [SEED=N]
 	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories \
 		$(if $(filter file,$(origin MINUTES)),triples,seeded --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))) $(ARGS)
+
+histories-features: $(STAMP) ## switch features on in pairs, and check the promises of all; other histories: SEED=N
+	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories.features pairs --count 300 $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 histories-postgresql: $(STAMP) ## pair each step of PostgreSQL with each other step, on real servers (hours); some: ARGS="--among STEP..."
 	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories postgresql $(ARGS)
