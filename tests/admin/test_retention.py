@@ -14,6 +14,7 @@ from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, QueueState
 from bothends.core.retention import Window
+from bothends.message import RecordPosition
 from bothends.wiring import status_hooks
 from tests.waiting import HANG_S
 
@@ -40,6 +41,10 @@ def test_any_lag_is_reported_at_half_of_the_retention(shelf, tmp_path, monkeypat
         publisher.close(HANG_S)
         assert kinds_after(11) == []
         assert kinds_after(13) == ["backlog_old"]
+        if cause == "limit":  # the worker does not fetch, so it cannot notice the loss
+            console.broker(service).set_position("inventory.stock", RecordPosition("orders.events", 0, 0))
+            broker.trim("orders.events", partition=0, before=1)
+            assert kinds_after(25) == ["position_lost"]
 
 
 def test_a_queue_that_tells_no_age_is_as_old_as_the_wait_that_has_paused_fetching():

@@ -73,10 +73,10 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
     except BothendsError as error:
         unknown.append(unreachable(name, f"the lag is unknown: {error}"))
         return
+    # A worker reports a lost position itself, but only once it fetches.
+    fetches = consumer["worker_alive"] and not (consumer["waiting"] or consumer["parked_full"] or consumer["paused"])
     consumer["positions_lost"] = [
-        f"{one.topic}[{one.partition}]"
-        for one in partitions
-        if one.position >= 0 and not one.has(one.position) and not consumer["worker_alive"]
+        f"{one.topic}[{one.partition}]" for one in partitions if one.position >= 0 and not one.has(one.position) and not fetches
     ]
     if gaps:
         trouble = Trouble(
