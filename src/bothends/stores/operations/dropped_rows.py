@@ -73,7 +73,7 @@ def not_begun(store: Store, consumer: int, messages: Collection[tuple[str, int |
     )
     waiting = {position: WaitingMessage((source, id), *rest) for position, source, id, *rest in found.rows}
     names = yield from select_not_begun(store, consumer, waiting.values())
-    return {position for position, one in waiting.items() if one.name in names}
+    return {position for position, one in waiting.items() if one.name in names and not one.has_run}
 
 
 def delete(admin: AdminSteps, consumer: int, messages: Sequence[StoredMessage], heads: dict[OrderingKey, int]) -> Steps[None]:
