@@ -57,11 +57,6 @@ def free_breaking(name, times):
     Effect.objects.create(name=name)
 
 @task
-def atomic_breaking(name):
-    count(name)
-    break_connection()
-
-@task
 def breaking_in_thread(name):
     def read():
         try:
@@ -108,9 +103,9 @@ def runs(project):
 def test_a_lost_connection_is_excused_a_few_times_and_another_database_never(project):
     has_server = project.vendor == "postgresql"
     calls = "free_breaking.enqueue('once', 1); free_breaking.enqueue('always', 99); free_elsewhere.enqueue('elsewhere')"
-    prepare(project, calls + "; atomic_breaking.enqueue('atomic'); breaking_in_thread.enqueue('thread')" * has_server)
-    project.until(lambda: len(dead(project)) + len(effects(project)) == 3 + 2 * has_server)
-    on_server = {"atomic": LOST_CONNECTIONS_MAX + 1, "thread": 2} if has_server else {}
+    prepare(project, calls + "; breaking_in_thread.enqueue('thread')" * has_server)
+    project.until(lambda: len(dead(project)) + len(effects(project)) == 3 + has_server)
+    on_server = {"thread": 2} if has_server else {}
     assert runs(project) == {"once": 2, "always": LOST_CONNECTIONS_MAX + 1, "elsewhere": 1, **on_server}
     assert effects(project) == ["once", *["thread"] * has_server]
     assert ("handler_error", "RuntimeError: the export has failed") in dead(project)

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from bothends import Retry, RetryAfter, Service, Unavailable, event
+from bothends import Limit, Retry, RetryAfter, Service, Unavailable, event
 from bothends.explorer import explore
 from bothends.testing import Harness
 
@@ -16,9 +16,9 @@ class Packed:
     parcel: str
 
 
-def shipping(handler):
+def shipping(handler, **options):
     service = Service("shipping")
-    service.consumer("labels", retry=Retry(attempts=2)).handle(Packed)(handler)
+    service.consumer("labels", retry=Retry(attempts=2), **options).handle(Packed)(handler)
     return service
 
 
@@ -45,6 +45,16 @@ def test_settle_leaves_messages_waiting_and_a_later_one_handles_them(count):
         is_down[0] = False
         calls.clear()
         assert (harness.settle().dead, sorted(map(int, calls))) == ([], list(range(count)))
+
+
+def test_settle_does_not_wait_out_the_patience_behind_a_slow_limit():
+    def label(packed):
+        raise Unavailable("carrier")
+
+    service = shipping(label, limit=Limit("carrier", rate="1/h"))
+    with Harness(service) as harness:
+        add(harness, service, ["p"])
+        assert harness.settle().dead == []
 
 
 def test_other_retries_still_happen_and_a_day_ends_the_wait():

@@ -15,6 +15,8 @@ from bothends.stores.steps import Steps
 __all__ = ["SettlingOutageGate"]
 
 _TRIES_MAX = 30
+_FOLLOWED_MAX_S = 3_600.0
+"""Under a slow limit, that many tries would use up a message's patience."""
 
 
 class SettlingOutageGate(OutageGate):
@@ -33,7 +35,8 @@ class SettlingOutageGate(OutageGate):
     def note_failure(self, config: ConsumerView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
         failure = yield from super().note_failure(config, delivery, error)
         if failure is not None:
-            self.futile_runs = self.futile_runs + 1 if failure.is_excused else 0
+            runs = _TRIES_MAX if failure.wait.waited_s > _FOLLOWED_MAX_S else 1
+            self.futile_runs = self.futile_runs + runs if failure.is_excused else 0
         return failure
 
     def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:

@@ -13,8 +13,8 @@ __all__ = ["Excuses"]
 
 _REMEMBERED_MAX = 10_000
 LOST_CONNECTIONS_MAX = 5
-"""Runs of one attempt that may lose a connection. The database accepted connections before each of them, so a run that loses
-yet another probably breaks it itself."""
+"""Runs of one attempt that may lose a connection which they have opened themselves. The database accepted connections before
+each of them, so a run that loses yet another probably breaks it, and repeats its outside calls each time."""
 
 
 class Excuses:

@@ -8,7 +8,7 @@ from typing import TypeVar
 from bothends.core.batch_calls import grouped
 from bothends.core.message_names import task_of
 from bothends.core.unavailability import is_not_sent
-from bothends.errors import StoreUnavailable, Undecodable
+from bothends.errors import Undecodable
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import (
     Commands,
@@ -217,8 +217,7 @@ class HandlerCalls:
             pipelined=bool(self.pipelined),
             silence=self.find_silent_side(),
         )
-        lost = run.raised if isinstance(found, StoreUnavailable) and not (run.usable or run.stopped) else None
-        lost = found.__cause__ if isinstance(found, ExtraConnectionFailed) else lost
+        lost = found.__cause__ if isinstance(found, ExtraConnectionFailed) else None
         if lost is not None and not self._config.excuses.excuse_lost_connection(deliveries[0].name):
             raise HandlerFailed(lost, deliveries)
         if found is not None:

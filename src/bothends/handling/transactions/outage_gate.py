@@ -75,10 +75,6 @@ class OutageGate(Gate):
         """The circuits that were open when they were last read."""
         self._consumer: Consumer  # set in ``_read``
 
-    @property
-    def is_tripped(self) -> bool:
-        return bool(self._open_names)
-
     # Before a transaction
 
     def is_active(self) -> bool:
