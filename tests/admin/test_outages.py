@@ -42,12 +42,16 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])
         publisher.close(HANG_S)
         assert kinds_after(0) == []
+        add_outage(shelf, CircuitState.OPEN, 600)
+        assert kinds_after(0) == [], "its messages were withdrawn, dropped or cancelled"
+        assert kinds_after(11) == ["stalled"], "workers would have parked that record"
+        shelf.parked("w1", b"k1")
+        shelf.sql("update {s}.parked set reason = 'waiting'")
+        add_outage(shelf, CircuitState.CLOSED, 0)
+        assert kinds_after(0) == []
         add_outage(shelf, CircuitState.CLOSED, 61)
         assert kinds_after(0) == ["system_unavailable"]
         add_outage(shelf, CircuitState.OPEN, 600)
-        assert kinds_after(11) == ["system_unavailable", "stalled"], "workers would have parked that record"
-        shelf.parked("w1", b"k1")
-        shelf.sql("update {s}.parked set reason = 'waiting'")
         assert kinds_after(11) == ["system_unavailable"], "it is no stall"
         assert kinds_after(13) == ["backlog_old", "system_unavailable"]
         gauges = metrics.gauges(console, status.read(console, None, status_hooks()), status_hooks())

@@ -62,8 +62,9 @@ def sentence(outage: OutageStatus) -> str:
 
 
 def problems(consumer: ConsumerNumbers) -> Iterator[Problem]:
+    """A circuit outlasts its messages if they are withdrawn, dropped or cancelled. It is no finding then."""
     name = consumer["consumer"]
-    for one in consumer["outages"]:
+    for one in consumer["outages"] if consumer["parked"] or consumer["waiting"] else ():
         if one["state"] != "retrying" or one["age_s"] >= _BLIP_S:
             fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits"
             fix += f". `bothends consumers resume {name}` tries at once" if one["state"] == "probing" else ""
