@@ -8,6 +8,12 @@ from tests.histories.features.plans import FEATURES, ROUND, draw_plan, features_
 from tests.histories.running import output_of
 
 PART = 5
+FOUND = [
+    "1 retry_by unique",
+    "18 limit_by flood sequence",
+    "120 outage tenant_down priorities",
+    "197 limit_by outage saga",
+]
 
 
 def search(seed, count):
@@ -29,6 +35,11 @@ def test_a_plan_keeps_its_other_details_when_a_feature_is_left_out():
 
 def test_a_few_histories_break_no_promise():
     search(ROUND, 2)
+
+
+@pytest.mark.parametrize("history", FOUND)
+def test_a_history_that_once_showed_a_fault_has_none(history):
+    assert output_of("tests.histories.features", "replay", *history.split()).endswith("no fault\n")
 
 
 @pytest.mark.parametrize("seed", range(0, ROUND, PART))

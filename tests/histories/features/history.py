@@ -84,9 +84,7 @@ def _wait_for_owed(world, patience_s):
     """Time passes by the second while handlers succeed, and while a message that has never run may be starving."""
     ledger = world.ledger
     began_s = ledger.now_s
-    while (owed := [one for one in ledger.entries.values() if promises.is_owed(ledger, one)]) or promises.find_half_done(
-        ledger
-    ):
+    while (owed := [one for one in ledger.entries.values() if promises.is_owed(ledger, one)]) or promises.is_unsettled(ledger):
         quiet_s = ledger.now_s - max([began_s, *(at_s for one in ledger.entries.values() for at_s in one.effects)])
         if quiet_s > patience_s:
             return

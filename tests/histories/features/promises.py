@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 
-from tests.histories.features.plans import SAGA, TASKS, WINDOW_S
+from tests.histories.features.plans import ORDERS, SAGA, TASKS, WINDOW_S
 
 PROMISES = {
     "doubled": "a message has at most one effect",
@@ -83,6 +83,12 @@ def is_owed(ledger, entry):
 def waits_for_lost_version(ledger, entry):
     """Erased and dropped versions count as handled, but those that a reset has skipped do not."""
     return "sequence" in ledger.plan and any(one.may_be_lost and not one.effects for one in entry.earlier)
+
+
+def is_unsettled(ledger):
+    """Returns whether an order has yet to ask, or a saga's instance to come to a consistent end."""
+    asking = [one for one in ledger.of(ORDERS) if not one.is_given_up and ledger.entries[f"{one.label}-request"].id is None]
+    return bool(asking or find_half_done(ledger))
 
 
 def _ends_of(ledger, start):

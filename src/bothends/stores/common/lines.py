@@ -12,7 +12,17 @@ from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["ASLEEP_S", "IN_LINE", "NAMED_LINES", "WOKEN_MAX", "FirstTurns", "LineSteps", "band_of_turn", "turn_of"]
+__all__ = [
+    "ASLEEP_S",
+    "IN_LINE",
+    "NAMED_LINES",
+    "WOKEN_MAX",
+    "FirstTurns",
+    "LineSteps",
+    "band_of_turn",
+    "select_end",
+    "turn_of",
+]
 
 ASLEEP_S = 86_400.0
 """Seconds after which a key in a line is due although nobody has woken it. So workers that know no lines run it too."""
@@ -37,6 +47,17 @@ def turn_of(bands: Sequence[str], topic: str, position: int | None) -> int:
     comes last in its band. In the middle band, and without bands, the turn is the position."""
     offset = (bands.index(topic) - len(bands) // 2) * _BAND_TURNS if topic in bands else 0
     return offset + (_BAND_TURNS - 1 if position is None else position)
+
+
+def select_end(columns: str, line: str, most: object, *, from_end: bool) -> tuple[str, str]:
+    """Returns a query whose rows include a line's ``most`` first keys, or its newest ones, and the order that puts those first.
+    The newest keys are the last ones of any band."""
+    keys = f"select {columns}, turn from {{s}}.blocked_keys where {IN_LINE} and line = {line}"
+    if not from_end:
+        return f"{keys} order by turn limit {most}", "turn"
+    bands = ("turn < 0", f"turn >= 0 and turn < {_BAND_TURNS}", f"turn >= {_BAND_TURNS}")
+    ends = (f"select * from ({keys} and {band} order by turn desc limit {most}) band" for band in bands)
+    return " union all ".join(ends), f"(turn & {_BAND_TURNS - 1}) desc"
 
 
 def band_of_turn(bands: Sequence[str], turn: int) -> int:
@@ -121,13 +142,12 @@ class LineSteps(ParkingSteps):
         return {line: FirstTurns(first, asleep) for line, first, asleep in found.rows if first is not None}
 
     def wake_lines(self, consumer: int, counts: Mapping[str, int], *, from_end: bool = False) -> Steps[list[OrderingKey]]:
-        """Alone. Sees to it that so many of each line's first keys are due, or of its last ones; at most ``WOKEN_MAX``.
+        """Alone. Sees to it that so many of each line's first keys are due, or of its newest; at most ``WOKEN_MAX``.
         Returns those that were not. Skips keys that a transaction has locked. May be repeated, by any number of workers."""
         woken = []
-        asleep = (
-            f"select topic, key, keyed from (select topic, key, keyed, next_at from {{s}}.blocked_keys where {IN_LINE} "
-            f"and line = :line order by turn {'desc' if from_end else ''} limit :most) head where next_at > {{now}}"
-        )
+        few, order = select_end("topic, key, keyed, next_at", ":line", ":most", from_end=from_end)
+        head = f"select * from ({few}) few order by {order} limit :most"
+        asleep = f"select topic, key, keyed from ({head}) head where next_at > {{now}}"
         for line, most in counts.items():
             # Reads first: on SQLite an update waits for the write lock even if it finds no row.
             if (yield self._texts.sql(asleep, consumer=consumer, line=line, most=most)).rows:

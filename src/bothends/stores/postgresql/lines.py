@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 
-from bothends.stores.common.lines import ASLEEP_S, IN_LINE, WOKEN_MAX, LineSteps, turn_of
+from bothends.stores.common.lines import ASLEEP_S, WOKEN_MAX, LineSteps, select_end, turn_of
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
@@ -22,15 +22,12 @@ _JOIN = """
     on conflict do nothing"""
 # The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many. Without the
 # constant limit the planner expects a tenth of the line, and compiles the statement at each execution.
-_WAKE = f"""
-    update {{s}}.blocked_keys set next_at = {{now}} where ctid = any(array(
-        select (select b.ctid from {{s}}.blocked_keys b where b.ctid = head.place {{skip}})
-        from {{rows:counts name text, most int}} cross join lateral (
-            select * from (
-                select ctid as place, next_at, turn from {{s}}.blocked_keys where {IN_LINE} and line = counts.name
-                order by turn %(order)s limit {WOKEN_MAX}) few
-            order by turn %(order)s limit counts.most) head
-        where head.next_at > {{now}}))
+_WAKE = """
+    update {s}.blocked_keys set next_at = {now} where ctid = any(array(
+        select (select b.ctid from {s}.blocked_keys b where b.ctid = head.place {skip})
+        from {rows:counts name text, most int} cross join lateral (
+            select * from (%s) few order by %s limit counts.most) head
+        where head.next_at > {now}))
     returning topic, keyed, key"""
 
 
@@ -49,7 +46,7 @@ class PostgresqlLines(LineSteps):
 
     def wake_lines(self, consumer: int, counts: Mapping[str, int], *, from_end: bool = False) -> Steps[list[OrderingKey]]:
         found = yield self._texts.sql(
-            _WAKE % {"order": "desc" if from_end else "asc"},
+            _WAKE % select_end("ctid as place, next_at", "counts.name", WOKEN_MAX, from_end=from_end),
             consumer=consumer,
             counts=json.dumps([{"name": line, "most": most} for line, most in counts.items()]),
         )

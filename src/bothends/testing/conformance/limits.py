@@ -16,12 +16,12 @@ _THIRD = OrderingKey("orders", True, b"16")
 """Comes last, and sorts first."""
 
 
-def _line_up(bench: Bench, work: Work, consumer: int, lines: dict[OrderingKey, str]) -> None:
+def _line_up(bench: Bench, work: Work, consumer: int, lines: dict[OrderingKey, str], bands: tuple[str, ...] = ()) -> None:
     """Parks one message for each key in this order, and puts the keys into their lines."""
     messages = [message(key.key.decode(), queue=key, reason="waiting") for key in lines]
     with bench.admitting(work, consumer, *(one.id for one in messages)):
         work.do(work.store.inbox.park(consumer, messages, []))
-        work.do(work.store.inbox.join_lines(consumer, lines))
+        work.do(work.store.inbox.join_lines(consumer, lines, bands))
 
 
 class LimitConformance(Bench):
@@ -42,6 +42,14 @@ class LimitConformance(Bench):
         assert {lease.key for lease in self.lease(work, consumer)} == {KEY, OTHER}
         assert work.do(inbox.find_turn(consumer, "big", 2)) == turns["big"].asleep
         assert work.do(inbox.wake_lines(consumer, {"big": 1}, from_end=True)) == [_THIRD]
+
+    def test_the_newest_key_of_a_line_may_have_any_priority(self, work: Work, consumer: int) -> None:
+        """Fails: a backlog of low priority for a host that is down hides that newer messages could run."""
+        bands = ("high", "middle", "low")
+        keys = [KEY._replace(topic=topic, key=topic.encode()) for topic in ("low", "high", "middle")]
+        _line_up(self, work, consumer, dict.fromkeys(keys, "line"), bands)
+        for count in (1, 2, 3):
+            assert work.do(work.store.inbox.wake_lines(consumer, {"line": count}, from_end=True)) == [keys[-count]]
 
     def test_a_key_returns_to_its_turn_or_to_the_end(self, work: Work, consumer: int) -> None:
         """Fails: a key that finds no slot loses its place, or the same key probes an outage again and again."""
