@@ -330,4 +330,6 @@ class Unavailable(Transient):
 
 
 class NotSent(Exception):
-    """Raised by the function given to ``ctx.once``: it sent nothing, so it is safe to call it again."""
+    """Raised by the function given to ``ctx.once``: it sent nothing, so it is safe to call it again.
+
+    If it ends the handler's run, it also says that the run has had no other effect outside of ``ctx.once``."""

@@ -34,7 +34,7 @@ def drop_(
     callers are told. Messages that have begun and the undos of sagas stay, and are listed. Workers may keep running."""
     with console(app_) as found:
         service, name = of_worker(found, consumer)
-        drop = Drop(found.database(service), name, receiver_of(found, name), value)
+        drop = Drop(found.database(service), name, receiver := receiver_of(found, name), value)
         with progress("searching", drop.parked) as advance:
             report = drop.dry_run(advance)
         matched = Counter(use.limit for use in drop.matches.elements())
@@ -43,7 +43,7 @@ def drop_(
             ask(f"Drop {amount(report.dropped, 'message')} of {name} for good{where}?", yes)
             with progress("dropping", drop.parked) as advance:
                 report = drop.run(report, actor(by, reason), advance)
-        can_reset = not json and found.has_positions(service)
+        can_reset = not json and found.has_positions(service) and bool(receiver and receiver.declared.topics)
     if json:
         as_json({"consumer": name, **vars(report), "matched": matched, "dry_run": dry_run})
         return

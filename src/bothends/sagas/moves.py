@@ -103,12 +103,6 @@ class Moves:
                 if type(event) in self._saga.handlers:
                     yield Move(f"{type(event).__qualname__} comes", Event(event), number)
 
-    def late_starts(self, node: Node) -> Iterator[Move]:
-        """Yields the only events that reach a handler after the end."""
-        for move in self.events(node):
-            if isinstance(move.signal, Event) and type(move.signal.value) in self._saga.starts:
-                yield move._replace(text=f"{move.text} after the end")
-
     def _settle_one_step(self, instance: Instance) -> Iterator[Move]:
         unsettled = [step for step in instance.steps if step.is_unsettled]
         step = min(unsettled, key=lambda step: (step.status != "undoing", step.name), default=None)

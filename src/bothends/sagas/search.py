@@ -21,7 +21,7 @@ from bothends.service.handlers import name_of
 from bothends.service.sagas.definition import AbortRequested, Definition
 from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.service.sagas.machine import Event, advance
-from bothends.service.sagas.saga_context import LATE_START, Change
+from bothends.service.sagas.saga_context import Change
 from bothends.service.sagas.values import find_unknown_fields
 from bothends.stores.common.sagas import SagaRow
 
@@ -155,8 +155,6 @@ class _Search:
             self._report("raises", f"the state's class lacks the stored {', '.join(unknown)}; write an upcaster", visit)
         elif instance.is_closed:
             self._judge_end(visit)
-            for move in self._moves.late_starts(visit.node):
-                self.try_move(visit, move)
         elif (why := self._explain_standstill(visit.node)) is not None:
             self._report("never_ends", why, visit)
         else:
@@ -170,16 +168,13 @@ class _Search:
             change = advance(self._saga, self._key, node.instance, move.fresh_signal())
             again = advance(self._saga, self._key, node.instance, move.fresh_signal()) if change.handled else change
         except Exception as error:
-            if not (isinstance(error, Permanent) and error.reason == LATE_START):  # that dead letter is no flaw
-                self._report("raises", f"it raises {type(error).__name__} when {move.text}", Visit(node, visit, move), error)
+            self._report("raises", f"it raises {type(error).__name__} when {move.text}", Visit(node, visit, move), error)
             return
         self._outcome.handled.update(change.handled)
         if isinstance(move.signal, AbortRequested) and change.instance.stage != "aborted":
             return  # the operator's command is refused
         emitted = [*node.emitted, *(one.message for one in change.outgoing if one.role == "emit")]
         reached = Node(change.instance, node.samples - {move.sample}, tuple(sorted(emitted, key=_order_of)))
-        if change.instance.stage != "running":  # other samples make no difference any more
-            reached = reached._replace(samples=reached.samples & {one.sample for one in self._moves.late_starts(reached)})
         following = Visit(reached, visit, move, change, _view_of(reached), visit.depth + 1)
         if again != change:
             self._report("impure", f"two runs differ when {move.text}", following)
@@ -272,7 +267,7 @@ def _order_of(packed: Packed) -> tuple[str, bytes]:
 def _view_of(node: Node) -> Hashable:
     instance = node.instance
     if instance.stage != "running":
-        return instance.stage, instance.state, node.samples
+        return instance.stage, instance.state
     awaited = sorted((*_order_of(step.command), step.due_s is None) for step in instance.steps if step.is_awaited)
     return instance.state, tuple(awaited), frozenset((wait.types, wait.due_s is None) for wait in instance.waits), node.samples
 

@@ -16,12 +16,12 @@ from bothends.events import describe
 from bothends.service.sagas.definition import Definition, StepFailed, TimedOut
 from bothends.service.sagas.values import pack_outgoing
 
-__all__ = ["LATE_START", "Change", "Outgoing", "SagaContext"]
+__all__ = ["Change", "Outgoing", "SagaContext"]
 
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
-LATE_START = "saga_ended"
-"""The reason of the dead letter that a start becomes after its instance has ended."""
+_NEVER = timedelta(days=36_500)
+"""Is sent for a step with an undo and no deadline, so that its receiver records each run and cannot drop it after one."""
 
 
 class Outgoing(NamedTuple):
@@ -68,7 +68,7 @@ class Change:
         return Permanent(
             f"saga {saga.name}: this start came after its instance had {self.instance.stage}, and {why}; a key has only one "
             f"instance, so discard this, and if the work is still needed, start it under a new key",
-            reason=LATE_START,
+            reason="saga_ended",
         )
 
 
@@ -128,7 +128,7 @@ class SagaContext(Generic[S]):
         name = f"{packed.type}#{1 + sum(step.command.type == packed.type for step in steps)}"
         step = Step(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
         change.update(steps=(*steps, step))
-        withdraw_in_s = None if undo is None or within is None else within.total_seconds()
+        withdraw_in_s = None if undo is None else (within or _NEVER).total_seconds()
         change.outgoing.append(Outgoing("do", packed, name, withdraw_in_s=withdraw_in_s))
 
     def expect(self, event: type[Any], *others: type[Any], within: timedelta | None = None) -> None:
@@ -183,11 +183,11 @@ class SagaContext(Generic[S]):
     def _require_handler(self, call: str) -> None:
         if self._is_over:
             raise ConfigError(f"{call}() on a context after its handler has returned would be lost; use this handler's own `s`")
+        if self._had_ended:
+            raise self._change.refuse_late_start(self._saga, f"its handler has called {call}(), which needs a running instance")
 
     def _require_running(self, call: str) -> Change:
         self._require_handler(call)
-        if self._had_ended:
-            raise self._change.refuse_late_start(self._saga, f"its handler has called {call}(), which needs a running instance")
         if (stage := self._change.instance.stage) != "running":
             raise ConfigError(f"{call}() after the instance has {stage}; return from the handler once it has ended it")
         return self._change
