@@ -83,7 +83,7 @@ def test_only_a_circuit_that_may_span_several_hosts_lets_untried_messages_go():
     assert [tripped().holds_untried("hook.due", now_s) for now_s in (HOLD_S - 1, HOLD_S)] == [True, False]
     assert tripped().holds_untried(ACME, 10 * HOLD_S)
     assert tripped(is_costly=True).holds_untried("hook.due", 10 * HOLD_S), "each call might make a dead letter"
-    assert tripped(retry_after_s=3_600).holds_untried("hook.due", 3_600)
+    assert [tripped(retry_after_s=3_600).holds_untried("hook.due", now_s) for now_s in (3_599, 3_600)] == [True, False]
 
 
 @pytest.mark.parametrize("has_untried", [True, False])

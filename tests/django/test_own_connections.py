@@ -12,14 +12,15 @@ from tests.django.test_connections import limited_url  # noqa: F401
 
 OPTIONS = """{
     "retry": Retry(attempts=1),
-    "tasks": {f"shop.tasks.{name}": {"atomic": False} for name in ("free", "free_breaking", "free_elsewhere", "free_asking")},
+    "tasks": {f"shop.tasks.{name}": {"atomic": False}
+              for name in ("free", "free_refusing", "free_breaking", "free_elsewhere", "free_asking")},
 }"""
 TASKS = """
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from django.db import connection
-from bothends import Service, command
+from bothends import Permanent, Service, command
 from bothends.stores.django_connections import url_of
 from shop.events import OrderPlaced
 
@@ -55,6 +56,14 @@ def free_breaking(name, times):
     except Exception as error:
         raise RuntimeError("the export has failed") from error
     Effect.objects.create(name=name)
+
+@task
+def free_refusing(name):
+    count(name)
+    try:
+        break_connection()
+    except Exception as error:
+        raise Permanent("do not repeat") from error
 
 @task
 def breaking_in_thread(name):
@@ -109,6 +118,12 @@ def test_a_lost_connection_is_excused_a_few_times_and_another_database_never(pro
     assert runs(project) == {"once": 2, "always": LOST_CONNECTIONS_MAX + 1, "elsewhere": 1, **on_server}
     assert effects(project) == ["once", *["thread"] * has_server]
     assert ("handler_error", "RuntimeError: the export has failed") in dead(project)
+
+
+def test_a_task_that_calls_its_lost_connection_permanent_does_not_run_again(project):
+    prepare(project, "free_refusing.enqueue('refusing')")
+    project.until(lambda: dead(project))
+    assert runs(project) == {"refusing": 1}
 
 
 def test_the_request_of_a_task_without_a_transaction_is_an_outside_call(project):

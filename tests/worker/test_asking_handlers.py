@@ -107,6 +107,18 @@ def test_the_reply_says_whether_it_has_happened(desk, reply, state, on_dead):
     assert (calls(desk), reports(desk)[0][1]) == ([("(ask) card", state, "card")], on_dead)
 
 
+def test_a_handler_that_has_read_the_answer_and_refuses_gets_its_on_dead(desk):
+    def handle(event, ctx):
+        charge(desk.service)
+        raise Permanent("declined")
+
+    declare(desk, handle, effects=True, retry=Retry(attempts=2))
+    desk.deliver(desk.record("1"))
+    answer(desk, ANSWER)
+    desk.retry_keys()
+    assert reports(desk) == [("permanent", "done", "")]
+
+
 def test_a_reply_that_comes_while_the_handler_waits_is_recorded(desk):
     def reply_to_request():
         with contextlib.closing(type(desk)(desk.store)) as other:

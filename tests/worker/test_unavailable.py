@@ -211,6 +211,29 @@ def test_a_broken_tenant_delays_no_other_one(desk, options):
     assert sorted(desk.effects()) == sorted("abcdefgAhijB")
 
 
+@pytest.mark.parametrize(("retry", "dead"), [(Retry(), TRIP_KEYS), (Retry(by="order"), 12)])
+def test_unknown_outcomes_of_several_tenants_share_a_circuit_unless_the_retry_names_the_field(desk, retry, dead):
+    def handle(event, ctx):
+        ctx.once("charge", lambda key: shop.call(ctx.message.id), result=str)
+
+    shop = Shop(desk, handle, effects=True, retry=retry, limit=Limit("tenants", running=5, by="order"))
+    shop.deliver(*"abcdefghijkl")
+    assert len(shop.dead()) == dead
+    shop.is_down = False
+    shop.wait(30, times=5)
+    assert len(shop.calls) == 12
+
+
+def test_health_sees_a_message_whose_first_delay_is_long(desk):
+    shop = Shop(desk, lambda event, ctx: shop.call(ctx.message.id, retry_after=600))
+    shop.is_down = False
+    shop.poisoned = {"a"}
+    shop.deliver("a")
+    shop.deliver("b")
+    shop.wait(120)
+    assert [one["age_s"] >= 120 for one in shop.status()["outages"]] == [True]
+
+
 def test_a_run_that_changes_its_event_keeps_its_circuit(desk):
     def handle(event, ctx):
         object.__setattr__(event, "order", "CHANGED")

@@ -9,7 +9,6 @@ from bothends.admin.hooks import Problem
 from bothends.admin.status_types import ConsumerNumbers, OutageStatus
 from bothends.core.circuit import CircuitState, split_circuit_name
 from bothends.core.display import rounded
-from bothends.core.unavailability import last_wait
 from bothends.stores import outage_rows
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
@@ -27,10 +26,7 @@ def read(admin: AdminSteps, consumer: int) -> Steps[list[OutageStatus]]:
     """Returns one entry for each handler that has a tripped circuit, has failed since its last success, or has a message that
     keeps failing beside successes. The entry describes the handler's worst circuit."""
     found = yield from outage_rows.read(admin, consumer)
-    waited_s: dict[str, float] = {}
-    for handler, history in (yield from outage_rows.read_failing_messages(admin, consumer, _BLIP_S)) if found.by_name else ():
-        if (wait := last_wait(history)) is not None and wait.waited_s >= _BLIP_S:
-            waited_s[handler] = max(wait.waited_s, waited_s.get(handler, 0.0))
+    waited_s = (yield from outage_rows.read_failing_keys(admin, consumer, _BLIP_S)) if found.by_name else {}
     outages: dict[str, OutageStatus] = {}
     ranks = list(_STATES)
     for name, circuit in sorted(found.by_name.items(), key=lambda one: (ranks.index(one[1].state), one[1].since_s)):

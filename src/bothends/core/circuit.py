@@ -144,9 +144,10 @@ def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, delay_s
         return noted if circuit.is_tripped else noted._replace(next_s=max(circuit.next_s, now_s + delay_s))
     probes = circuit.probes + 1 if circuit.is_open else 0
     pause_s = (_COSTLY_PROBE_PAUSES if failed.is_costly else _PROBE_PAUSES).after(probes + 1)
+    hold_from_s = now_s + max(0.0, failed.retry_after_s - HOLD_S)
     return noted._replace(
         state=CircuitState.OPEN,
-        held_since_s=circuit.held_since_s if circuit.is_open or has_untried else now_s + failed.retry_after_s,
+        held_since_s=circuit.held_since_s if circuit.is_open or has_untried else hold_from_s,
         next_s=now_s + max(pause_s, failed.retry_after_s),
         probes=probes,
         probe="",

@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple, NotRequired, TypedDict
 from bothends.core.effect_states import EffectState
 
 __all__ = [
+    "RETRIED_REASONS",
     "OnDeadReport",
     "Precedents",
     "find_doubt",
@@ -23,6 +24,8 @@ __all__ = [
 
 DOUBTFUL_REASONS = ("maybe_handled", "outcome_unknown")
 """A handler that gives one of these reasons itself is taken at its word."""
+RETRIED_REASONS = ("handler_error", "handler_timeout", "swallowed_error", "transient", "unavailable", "worker_lost")
+"""The reasons of a message that has run out of attempts. With any other, its handler has called the failure permanent."""
 _WITHOUT_EFFECT = (EffectState.NOT_SENT.value, EffectState.REFUSED.value)
 
 

@@ -27,7 +27,7 @@ __all__ = [
     "probe_now",
     "probe_with",
     "read",
-    "read_failing_messages",
+    "read_failing_keys",
     "read_leased_keys",
     "read_unused",
     "write",
@@ -157,15 +157,19 @@ def read_leased_keys(texts: SqlTexts, consumer: int) -> Steps[set[str]]:
     return {digest_of(OrderingKey(*row)) for row in found.rows}
 
 
-def read_failing_messages(texts: SqlTexts, consumer: int, older_s: float) -> Steps[list[tuple[str, str]]]:
-    """Returns the name and history of some messages that wait for another try at an unavailable system."""
+def read_failing_keys(texts: SqlTexts, consumer: int, older_s: float) -> Steps[dict[str, float]]:
+    """Returns the handlers of some messages that wait for another try at an unavailable system, each with the seconds for which
+    one has been failing."""
     found = yield texts.sql(
-        f"select type, {of_task('headers')}, history from {{s}}.parked where consumer = :consumer and reason <> 'waiting' "
-        f"and reason = 'unavailable' and parked_at < {{ago:older_s}} limit {_FAILING_MAX}",
+        f"select p.type, {of_task('headers', 'p')}, {{age:k.since}} as age_s from {{s}}.blocked_keys k join {{s}}.parked p "
+        "on p.consumer = k.consumer and p.topic = k.topic and p.key = k.key and p.keyed = k.keyed and p.position = ("
+        "select min(h.position) from {s}.parked h where h.consumer = k.consumer and h.topic = k.topic and h.key = k.key "
+        "and h.keyed = k.keyed) where k.consumer = :consumer and k.state <> 'waiting' and k.since < {ago:older_s} "
+        f"and p.reason = 'unavailable' limit {_FAILING_MAX}",
         consumer=consumer,
         older_s=older_s,
     )
-    return [(name_in(type, headers), history) for type, headers, history in found.rows]
+    return {name_in(type, headers): float(age_s) for type, headers, age_s in sorted(found.rows, key=lambda row: row[2])}
 
 
 def probe_now(texts: SqlTexts, consumer: int) -> Steps[bool]:

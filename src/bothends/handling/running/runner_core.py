@@ -14,7 +14,8 @@ from typing import Any, ClassVar, TypeVar
 
 from bothends.asking.run_requests import ASKING
 from bothends.contexts import RUNNING
-from bothends.errors import StoreUnavailable
+from bothends.core.consuming import members_of
+from bothends.errors import Permanent, StoreUnavailable
 from bothends.handling.running import django_writes
 from bothends.handling.running.handler_scope import BatchHandlerScope, EffectsScope, HandlerScope
 from bothends.handling.running.middleware import wrap_in_middleware
@@ -163,7 +164,9 @@ class RunnerCore(ConnectionOwner[K]):
         return facts
 
     def _detect_outage(self, error: BaseException, scope: HandlerScope, orm: Orm) -> BaseException:
-        """Returns ExtraConnectionFailed if that is why the run has failed, and else ``error``."""
+        """Returns ExtraConnectionFailed if that is why the run has failed, and else ``error``. ``Permanent`` always counts."""
+        if any(isinstance(one, Permanent) for one in members_of(error)):
+            return error
         asking = scope.requests
         if orm.shows_outage(error) or (asking is not None and any(one is asking.outage for one in within(error))):
             return caused(ExtraConnectionFailed("the database has refused or lost a connection of a handler"), error)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from bothends.core.consuming import Failure, HandlerTimeout, describe_error, traceback_of
-from bothends.core.on_dead import OnDeadReport, find_doubt, has_committed, history_with_report
+from bothends.core.on_dead import RETRIED_REASONS, OnDeadReport, find_doubt, has_committed, history_with_report
 from bothends.core.states import Outcome
 from bothends.errors import HandlerEndedTransaction, StoreUnavailable
 from bothends.handling.transactions.commands import Released
@@ -27,6 +27,7 @@ from bothends.handling.transactions.verdict import Unattributed
 from bothends.service import Handler
 from bothends.service.on_dead import HandlerFailure, count_arguments
 from bothends.stores import on_dead
+from bothends.stores.common.requests import ASK
 from bothends.stores.faults import within
 from bothends.stores.on_dead import CallState
 from bothends.stores.rows import StoredMessage
@@ -135,7 +136,10 @@ class OnDeadCall:
         if self._doubt is not None or state is CallState.BARRED or precedents.was_maybe_handled:
             yield from on_dead.close(*row, CallState.BARRED)
             return {"state": "skipped", "error": self._doubt or _BARRED}
-        doubt = find_doubt(self._failure.reason, {**dict.fromkeys(self._delivery.asked, "unknown"), **precedents.calls})
+        calls = {**dict.fromkeys(self._delivery.asked, "unknown"), **precedents.calls}
+        if self._failure.reason not in RETRIED_REASONS:  # the handler has read the answers, and has refused the message itself
+            calls = {name: state for name, state in calls.items() if not (name.startswith(ASK) and state == "completed")}
+        doubt = find_doubt(self._failure.reason, calls)
         if self._failed is None and doubt is None:
             yield from on_dead.close(*row, CallState.DONE)
             return {"state": "done"}

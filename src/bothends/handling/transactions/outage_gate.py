@@ -84,9 +84,12 @@ class OutageGate(Gate):
         return bool(self._open_names) and _name_circuit(self._consumer, delivery) in self._open_names
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        names = [_name_circuit(config.consumer, delivery) for delivery in deliveries]
-        found = yield from self._read(config, set(names))
-        for name, delivery in zip(names, deliveries, strict=True):
+        names = {name for one in deliveries for name in (_name_circuit(config.consumer, one), message_name(one.message))}
+        found = yield from self._read(config, names)
+        for delivery in deliveries:
+            if (shared := found.by_name.get(message_name(delivery.message))) is not None and shared.is_costly:
+                _share_circuit(config, delivery)
+            name = _name_circuit(config.consumer, delivery)
             circuit = delivery.circuit = found.by_name.get(name)
             if circuit is None or not (self._sets_aside and delivery.is_runnable and _is_held(name, found, delivery)):
                 continue
@@ -127,6 +130,8 @@ class OutageGate(Gate):
         delay_s = wait.delay_s(jitter, is_open=is_open) if is_excused else retry.delay_s(delivery.attempts + 1, jitter)
         delay_s = max(delay_s, found.retry_after_s)
         failed = FailedCall(digest_of(delivery.queue), found.system, found.retry_after_s, is_costly=bool(delivery.unknown))
+        if failed.is_costly:
+            _share_circuit(config, delivery)
         yield from _as_bookkeeping(self._store_failure(config, _name_circuit(config.consumer, delivery), failed, delay_s))
         return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
@@ -232,6 +237,13 @@ def _name_circuit(consumer: Consumer, delivery: Delivery) -> str:
     if delivery.circuit_name is None:
         delivery.circuit_name = circuit_name(message_name(delivery.message), find_circuit_use(consumer, delivery))
     return delivery.circuit_name
+
+
+def _share_circuit(config: ConsumerView, delivery: Delivery) -> None:
+    """Gives a message its handler's circuit while calls make dead letters, unless its ``Retry`` names a field. The ``by`` of a
+    limit is only a guess, and if all tenants share one provider, each circuit would cost dead letters of its own."""
+    if config.retry_of(delivery.handler).by is None:
+        delivery.circuit_name = message_name(delivery.message)
 
 
 def _lines_of(name: str) -> tuple[str, str]:
