@@ -184,9 +184,10 @@ def test_untried_messages_get_their_run_although_failing_ones_surround_them(desk
     failing = [chr(0x100 + number) for number in range(120)]
     shop.poisoned = set(failing)
     shop.deliver(*failing[:60], "x", *failing[60:])
-    shop.wait(HOLD_S / 3 - 1, times=3)
+    shop.wait(HOLD_S / 6, times=3)
     assert (desk.effects(), len(shop.calls)) == ([], TRIP_KEYS + 3)
-    shop.wait(3, times=2)
+    shop.wait(HOLD_S / 2)
+    shop.wait(3)
     assert (desk.effects(), shop.dead()) == (["x"], [])
 
 
@@ -222,6 +223,18 @@ def test_unknown_outcomes_of_several_tenants_share_a_circuit_unless_the_retry_na
     shop.is_down = False
     shop.wait(30, times=5)
     assert len(shop.calls) == 12
+
+
+def test_an_outage_of_all_tenants_uses_up_the_limits_of_only_a_few(desk):
+    shop = Shop(desk, limit=Limit("quota", rate="1/d", by=lambda event: "big" if event.order.isupper() else event.order))
+    for id in "abcde":
+        shop.deliver(id)
+    shop.deliver(*"ABCDvwxyzEFG")
+    shop.wait(1)
+    assert shop.calls == list("abcdeG")
+    shop.is_down = False
+    shop.wait(2, times=10)
+    assert sorted(desk.effects()) == list("vwxyz")
 
 
 def test_health_sees_a_message_whose_first_delay_is_long(desk):

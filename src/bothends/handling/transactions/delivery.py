@@ -129,10 +129,10 @@ class Delivery(msgspec.Struct, eq=False):
     """The names in ``effects`` of the requests that its latest run has sent with ``ask``."""
     answered: set[str] | None = None
     """The ``ctx.once`` calls of its latest run that got an answer."""
-    circuit_name: str | None = None
-    """The name of its circuit, once that is needed."""
-    circuit: Circuit | None = None
-    """That circuit, as it was before its latest run."""
+    circuit_names: Sequence[str] = ()
+    """The names of its circuits, once they are needed."""
+    circuits: dict[str, Circuit] | None = None
+    """Those that existed before its latest run."""
     sequence: tuple[Entity, int] | None = None
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES

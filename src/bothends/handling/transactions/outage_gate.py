@@ -29,6 +29,7 @@ from bothends.handling.transactions.skipped_runs import needs_run
 from bothends.service import Consumer
 from bothends.stores import outage_rows
 from bothends.stores.outage_rows import Circuits, digest_of
+from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
@@ -81,16 +82,14 @@ class OutageGate(Gate):
         return self._has_circuits
 
     def expects_wait(self, delivery: Delivery) -> bool:
-        return bool(self._open_names) and _name_circuit(self._consumer, delivery) in self._open_names
+        return bool(self._open_names) and not self._open_names.isdisjoint(_name_circuits(self._consumer, delivery))
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        names = {name for one in deliveries for name in (_name_circuit(config.consumer, one), message_name(one.message))}
-        found = yield from self._read(config, names)
+        found = yield from self._read(config, {name for one in deliveries for name in _name_circuits(config.consumer, one)})
         for delivery in deliveries:
-            if (shared := found.by_name.get(message_name(delivery.message))) is not None and shared.is_costly:
-                _share_circuit(config, delivery)
-            name = _name_circuit(config.consumer, delivery)
-            circuit = delivery.circuit = found.by_name.get(name)
+            names = _name_circuits(config.consumer, delivery)
+            delivery.circuits = {name: found.by_name[name] for name in names if name in found.by_name}
+            name, circuit = _find_open_circuit(delivery)
             if circuit is None or not (self._sets_aside and delivery.is_runnable and _is_held(name, found, delivery)):
                 continue
             if not (delivery is deliveries[0] and (yield from _may_probe(config, circuit, delivery, found.now_s))):
@@ -104,10 +103,9 @@ class OutageGate(Gate):
     def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Makes a key the probe. That happens only after limits have let it pass, so a key over its limit delays no probe."""
         head = part[0]
-        seen = head.circuit
-        if seen is None or not (seen.is_open and self._sets_aside and needs_run(head)) or seen.probe == digest_of(head.queue):
+        name, seen = _find_open_circuit(head)
+        if seen is None or not (self._sets_aside and needs_run(head)) or seen.probe == digest_of(head.queue):
             return part
-        name = _name_circuit(config.consumer, head)
         found = yield from self._read(config, [name])
         if not _is_held(name, found, head):
             return part
@@ -126,13 +124,16 @@ class OutageGate(Gate):
         wait = wait_in(delivery.history, at=config.now(), redrives=redrives, untried_max_s=self._untried_max_s)
         is_excused = wait.waited_s < min(retry.patience_s, self._patience_max_s)
         jitter = config.random()
-        is_open = delivery.circuit is not None and delivery.circuit.is_open
+        is_open = _find_open_circuit(delivery)[1] is not None
         delay_s = wait.delay_s(jitter, is_open=is_open) if is_excused else retry.delay_s(delivery.attempts + 1, jitter)
         delay_s = max(delay_s, found.retry_after_s)
         failed = FailedCall(digest_of(delivery.queue), found.system, found.retry_after_s, is_costly=bool(delivery.unknown))
-        if failed.is_costly:
-            _share_circuit(config, delivery)
-        yield from _as_bookkeeping(self._store_failure(config, _name_circuit(config.consumer, delivery), failed, delay_s))
+        own, *shared = _name_circuits(config.consumer, delivery)
+        yield from _as_bookkeeping(self._store_failure(config, own, failed, delay_s))
+        for name in shared:  # it counts values and not keys, so one tenant alone cannot open it
+            is_probe = _find_open_circuit(delivery)[0] == name
+            counted = failed if is_probe else failed._replace(key=digest_of(OrderingKey("", True, own.encode())))
+            yield from _as_bookkeeping(self._store_failure(config, name, counted, delay_s))
         return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
     def _store_failure(self, config: ConsumerView, name: str, failed: FailedCall, delay_s: float) -> Steps[None]:
@@ -144,9 +145,10 @@ class OutageGate(Gate):
     def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
         """Alone. Tells each circuit that has counted failures if a run of this transaction has succeeded."""
         successes = {
-            _name_circuit(config.consumer, one): (one.circuit, bool(one.answered))
+            name: (seen, bool(one.answered))
             for one in part
-            if one.circuit is not None and one.outcome is Outcome.PROCESSED
+            if one.circuits and one.outcome is Outcome.PROCESSED
+            for name, seen in one.circuits.items()
         }
         for name, (seen, was_answered) in successes.items():
             if seen.keys or seen.is_open:
@@ -233,17 +235,21 @@ class OutageGate(Gate):
         return True
 
 
-def _name_circuit(consumer: Consumer, delivery: Delivery) -> str:
-    if delivery.circuit_name is None:
-        delivery.circuit_name = circuit_name(message_name(delivery.message), find_circuit_use(consumer, delivery))
-    return delivery.circuit_name
+def _name_circuits(consumer: Consumer, delivery: Delivery) -> Sequence[str]:
+    """Returns the name of the message's own circuit. If a limit has given the value, the handler's circuit follows, since the
+    tenants of a limit may all share one provider."""
+    if not delivery.circuit_names:
+        assert delivery.handler is not None
+        handler = message_name(delivery.message)
+        own = circuit_name(handler, find_circuit_use(consumer, delivery))
+        is_alone = own == handler or (delivery.handler.retry or consumer.retry).by is not None
+        delivery.circuit_names = (own,) if is_alone else (own, handler)
+    return delivery.circuit_names
 
 
-def _share_circuit(config: ConsumerView, delivery: Delivery) -> None:
-    """Gives a message its handler's circuit while calls make dead letters, unless its ``Retry`` names a field. The ``by`` of a
-    limit is only a guess, and if all tenants share one provider, each circuit would cost dead letters of its own."""
-    if config.retry_of(delivery.handler).by is None:
-        delivery.circuit_name = message_name(delivery.message)
+def _find_open_circuit(delivery: Delivery) -> tuple[str, Circuit | None]:
+    """Returns the first of the message's circuits that was open before its run."""
+    return next(((name, circuit) for name, circuit in (delivery.circuits or {}).items() if circuit.is_open), ("", None))
 
 
 def _lines_of(name: str) -> tuple[str, str]:
