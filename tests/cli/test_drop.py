@@ -25,7 +25,8 @@ def test_a_backlog_is_dropped_beside_a_running_worker(shop, bothends):
             for number in range(3):
                 shop.add(shop.code.Moved(f"{text}-{number}", text, 1))
         shop.wait_for("parked", 4)
-    assert "consumers drop shop.addresses" in bothends("keys", "skip", "acme-2", "--consumer", "addresses", "--yes")
+    waiting_key = bytes(shop.shelf.sql("select key from {s}.parked")[0][0]).decode()  # keys run in any order
+    assert "consumers drop shop.addresses" in bothends("keys", "skip", waiting_key, "--consumer", "addresses", "--yes")
     said = " ".join(bothends("consumers", "reset", "addresses", "--to", "latest", "--yes").split())
     assert "4 messages wait in the database, and will still run; `bothends consumers drop shop.addresses" in said
 
