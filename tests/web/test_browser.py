@@ -11,7 +11,8 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from starlette.responses import HTMLResponse
 from starlette.routing import compile_path
 
-from bothends.core.circuit import Circuit, CircuitState
+from bothends.core.circuit import Circuit, CircuitState, circuit_name
+from bothends.core.limits import Use
 from bothends.core.start_markers import Call
 from bothends.stores import outage_rows
 from bothends.web.access import SESSION_S
@@ -264,13 +265,14 @@ def test_an_outage_is_shown_and_can_be_tried_now(shop):
     number = shelf.consumer()
     now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
     circuit = Circuit(1, now_s - 7_200, now_s + 3_000, CircuitState.OPEN, system=EVIL[:100])
-    shelf.run(outage_rows.write(shelf.admin, number, "order.created", circuit, None))
+    name = circuit_name("order.created", Use.of_value("", "<b>acme</b>", is_secret=False))
+    shelf.run(outage_rows.write(shelf.admin, number, name, circuit, None))
     with browsing(shop) as page:
-        expect(page.locator("main")).to_contain_text("order.created has waited")
+        expect(page.locator("main")).to_contain_text("order.created (for '<b>acme</b>') has waited")
         look(page)
         press(page, STOCK)
-        expect(page.locator("main")).to_contain_text(f"order.created has waited 2 h for {EVIL[:100]}")
+        expect(page.locator("main")).to_contain_text(f"order.created (for <b>acme</b>) has waited 2 h for {EVIL[:100]}")
         look(page)
         press(page, "Try now")
     found = shelf.run(outage_rows.read(shelf.admin, number))
-    assert found.by_handler["order.created"].is_due(found.now_s)
+    assert found.by_name[name].is_due(found.now_s)
