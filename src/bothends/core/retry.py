@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from bothends.core.backoff import Backoff
-from bothends.core.limits import By, find_mistake_in_by
+from bothends.core.limits import find_mistake_in_by
 from bothends.deprecated.retry_mode import NOT_GIVEN, with_mode
+
+if TYPE_CHECKING:
+    from bothends.core.limits import By
+else:
+    By = Any  # programs read a Retry from their settings with msgspec, which refuses a union of a text and a function
 
 __all__ = ["DELAY_MAX_S", "Retry"]
 

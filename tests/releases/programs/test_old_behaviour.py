@@ -275,3 +275,7 @@ async def test_a_worker_logs_that_a_failure_no_longer_blocks_its_partition(tmp_p
     async with running(service, relay=False):
         await asyncio.to_thread(until, lambda: not service.problems())
     assert sum(text.startswith("retry_mode_ignored") for text in caplog.messages) == lines
+
+
+def test_msgspec_reads_a_retry_from_settings():
+    assert msgspec.convert({"attempts": 3}, Retry).attempts == 3
