@@ -78,6 +78,14 @@ class LimitConformance(Bench):
         assert work.do(inbox.measure_waiting(consumer, 10)) == (2, 2 * size)
         assert work.do(inbox.measure_waiting(consumer, 1)) == (1, size)
 
+    def test_time_in_a_line_does_not_count_as_waiting_for_a_newer_worker(self, work: Work, consumer: int) -> None:
+        """Fails: an event that has waited for a limit is dead as soon as an older worker meets it."""
+        inbox = work.store.inbox
+        _line_up(self, work, consumer, {KEY: "line"})
+        self.forward(work, 3_600)
+        work.transact(inbox.begin_schema_patience(consumer, KEY))
+        assert [one.parked_s < 3_600 for one in work.do(inbox.heads(consumer, KEY, 1))] == [True]
+
     def test_an_old_line_sleeps_on(self, work: Work, consumer: int) -> None:
         """Fails: after a day all keys of a long line are due at once, and retries wait behind them."""
         _line_up(self, work, consumer, {KEY: "line"})
