@@ -403,6 +403,7 @@ def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:
         "hours": [],
         "lag": 0,
         "parked": 0,
+        "waiting": 0,
         "parked_keys": 0,
         "worker_seen_age_s": 1.0,
         "worker_alive": True,
