@@ -17,7 +17,7 @@ from bothends.handling.transactions.limit_gate import limit_gates
 from bothends.handling.transactions.line_waker import LineWaker
 from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.repairs.audit import Actor
-from tests.worker.conftest import LEASE_S, Booked, Desk
+from tests.worker.conftest import LEASE_S, Booked, Desk, go_on
 from tests.worker.test_expired_requests import Cancel
 
 
@@ -279,6 +279,26 @@ def test_keys_over_their_limit_use_up_no_probe(desk):
     shop.wait(1)
     shop.wait(0.001, times=6)
     assert desk.effects() == ["x"]
+
+
+def test_a_key_that_loses_the_race_to_be_the_probe_keeps_its_slot(desk):
+    shop = Shop(desk, limit=Limit("raced", rate="1/d", by="order"))
+    for id in "abcdexy":
+        shop.deliver(id)
+    desk.forward(2)
+    loser = KeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"y"))
+    commands = loser.commands()
+    with closing(desk.runner(shop.config)) as runner:
+        runner.drive(command for command in ())  # connects
+        command = next(commands)
+        while loser.marker.id is None:
+            command = commands.send(runner.perform(command))
+        shop.wait(0.001, times=3)
+        go_on(commands, command, runner)
+    assert shop.calls == list("abcdex")
+    shop.is_down = False
+    shop.wait(LEASE_S, times=4)
+    assert desk.effects() == ["y"]
 
 
 def test_keys_that_0_3_0_has_parked_for_a_whole_handler_are_taken_over(desk):

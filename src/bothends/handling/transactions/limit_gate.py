@@ -95,7 +95,9 @@ class LimitGate(Gate):
         part = yield from separate_known_outcomes(config, part)
         if not (uses := self._collect_uses(part)):
             return part
-        needs_marker = self._counters.has_running(uses)
+        # Another key may still become the probe of an open circuit, and a slot that was taken would then be lost.
+        may_be_probe = any(circuit.is_open for circuit in (part[0].circuits or {}).values())
+        needs_marker = may_be_probe or self._counters.has_running(uses)
         taken = yield from self._wait_for_allotment(config, part, needs_marker=needs_marker)
         for number, use in taken.allotment.refused.items():
             self._send_to_line(taken.asking[number], use)
@@ -130,7 +132,7 @@ class LimitGate(Gate):
     # After the start marker
 
     def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
-        """Takes the slots of ``running``, together with those of rates."""
+        """Takes the slots that ``reserve`` has left: those of a probe, and of ``running`` together with those of rates."""
         if not any(delivery.is_runnable and delivery.uses and delivery.slot_s is None for delivery in part):
             return part
         taken = yield from self._counters.take(config, part, _MARKED_S, marker)
