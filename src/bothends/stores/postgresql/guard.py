@@ -38,13 +38,17 @@ _IDLE = int(TransactionStatus.IDLE)
 _WAKES = tuple(map(int, re.findall(r"\d+", psycopg.__version__))) >= (3, 2, 11)
 """Whether psycopg's usual synchronous wait wakes a generator while the server is silent. Its ``wait_poll`` always does."""
 _READ_CHARS = 2_000
-"""Characters of a statement that are searched for changes of settings."""
-_SETTINGS = re.compile(
-    r"(?:^|;)(?:\s|--[^\n]*\n|/\*(?>.*?\*/))*+"
-    r"(?:set|reset|discard|create\s+(?:or\s+replace\s+)?(?:(?:local|global)\s+)?temp(?:orary)?)\b"
-    r"|\bset_config\b|\binto\s+(?:(?:local|global)\s+)?temp|\bpg_temp\b",
+"""Longer statements are neither cached nor pipelined."""
+_BEGINNINGS = re.compile(
+    r"(?:^|;)(?:\s+|--[^\n]*|/\*.*?(?:\*/|\Z))*+"
+    r"(?:(set|reset|discard|do|create\s+(?:or\s+replace\s+)?(?:(?:local|global)\s+)?temp(?:orary)?)\b)?",
     re.I | re.S,
 )
+"""Matches the beginning of every statement in a text, so that no comment is read twice. Captures the first words of those
+that may change a setting."""
+_SETS_WITHIN = re.compile(r"\b(?:set_config\b|into\s+(?:(?:local|global)\s+)?temp|pg_temp\b)", re.I)
+_SETS_IN_BLOCK = re.compile(r"\b(?:set|reset|discard|temp|temporary)\b", re.I)
+"""In a DO block a statement may begin anywhere, even within a string."""
 _COMMIT = re.compile(r"\s*(?:commit|end)\b", re.I)
 """The database itself refuses a handler's COMMIT only if the transaction has added an inbox row, which a retry has not."""
 _LEAVES_SESSION_STATE = re.compile(r"\bpg_(?:try_)?advisory_lock|\bprepare\s|\bwith\s+hold\b|\blisten\s", re.I)
@@ -79,20 +83,33 @@ def _as_text(query: Any) -> str | None:
     return None
 
 
-@lru_cache(maxsize=4096)
 def _classify_statement(text: str) -> tuple[bool, bool, bool]:
     """Returns whether a statement may change a setting, whether it may leave something in the session, and whether it
     commits."""
-    return _SETTINGS.search(text) is not None, _LEAVES_SESSION_STATE.search(text) is not None, _COMMIT.match(text) is not None
+    return _search_short(text) if len(text) <= _READ_CHARS else _search(text)
+
+
+def _search(text: str) -> tuple[bool, bool, bool]:
+    lowered = text.lower()
+    alters = occupies = False
+    if any(word in lowered for word in ("set", "temp", "discard")):  # much faster than the patterns, for bulk inserts
+        words = set(_BEGINNINGS.findall(lowered)) - {""}
+        alters = bool(words - {"do"} or _SETS_WITHIN.search(text) or (words and _SETS_IN_BLOCK.search(text)))
+    if any(word in lowered for word in ("advisory_lock", "prepare", "hold", "listen")):
+        occupies = _LEAVES_SESSION_STATE.search(text) is not None
+    return alters, occupies, _COMMIT.match(text) is not None
+
+
+_search_short = lru_cache(maxsize=4096)(_search)
 
 
 def _changes_setting(sending: Any) -> bool:
-    return _classify_statement((_read_statement_text(sending) or "")[:_READ_CHARS])[0]
+    return _classify_statement(_read_statement_text(sending) or "")[0]
 
 
 def _is_repeatable_setting(sending: Any) -> bool:
     """Returns whether a statement may change a setting, and can be sent again in the midst of a transaction."""
-    text = (_read_statement_text(sending) or "")[:_READ_CHARS]
+    text = _read_statement_text(sending) or ""
     alters, occupies, _ = _classify_statement(text)
     return alters and not occupies and _OF_THE_TRANSACTION.search(text) is None
 
@@ -245,15 +262,13 @@ class _PsycopgGuard(Guard):
     def _must_write_events_first(self, sending: Any) -> bool:
         if self.phase is not Phase.HANDLER:
             if self.phase is Phase.OUTSIDE:  # within ``ctx.reading()``, whose rollback takes back settings, but no lock
-                self.left_session_state = (
-                    self.left_session_state or _classify_statement((_read_statement_text(sending) or "")[:_READ_CHARS])[1]
-                )
+                self.left_session_state = self.left_session_state or _classify_statement(_read_statement_text(sending) or "")[1]
             return False
         if self.pgconn.transaction_status == _IDLE:
             self.refuse_after_the_end()
         text = _read_statement_text(sending)
         if text is not None:
-            alters, occupies, commits = _classify_statement(text[:_READ_CHARS])
+            alters, occupies, commits = _classify_statement(text)
             if commits:
                 self.refuse("sent COMMIT")
             self.changed_settings = self.changed_settings or alters
