@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import io
+import re
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from alembic import command
 from alembic.config import Config
 
+from bothends.brokers import open_broker
 from bothends.stores import open_store
 from bothends.stores.schema import apply
+from bothends.stores.steps import Sql
 
 ENV = """
 import sqlalchemy as sa
@@ -67,3 +71,21 @@ def test_autogenerate_leaves_the_tables_of_bothends_alone(
     assert "create_table('orders'" in upgrade
     assert "drop" not in upgrade
     assert "bothends" not in upgrade
+
+
+def test_it_leaves_the_broker_alone_and_each_schema_that_is_named_also_the_default_one(
+    tmp_path: Path, pg_database: str
+) -> None:
+    for schema in ("billing", "public"):
+        apply(open_store(pg_database, schema))
+    with closing(open_broker(pg_database)) as broker:
+        broker.create_topic("orders", partitions=1)
+    with closing(open_store(pg_database).connect(name="test")) as connection:
+        connection.execute(Sql("create table outdated (id int)", rows=False))
+    written = revision(
+        tmp_path,
+        pg_database.replace("postgresql://", "postgresql+psycopg://"),
+        imported="from functools import partial\nfrom bothends.integrations.alembic import include_name",
+        chosen=", include_name=partial(include_name, schema=['billing', 'public'])",
+    )
+    assert re.findall(r"drop_table\((.*)\)", written.partition("def downgrade")[0]) == ["'outdated'"]

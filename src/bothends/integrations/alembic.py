@@ -2,23 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+
+from bothends.stores.shape import is_own_table
 
 __all__ = ["include_name"]
 
 _PREFIX = "bothends_"
 """Of the tables on SQLite, which has no schemas."""
+_BROKER_SCHEMA = "bothends_broker"
 
 
-def include_name(name: str | None, type_: str, parent_names: Mapping[str, str | None], *, schema: str = "bothends") -> bool:
-    """Whether Alembic compares what it finds in the database with the application's models: not what is bothends' own.
+def include_name(
+    name: str | None, type_: str, parent_names: Mapping[str, str | None], *, schema: str | Collection[str] = "bothends"
+) -> bool:
+    """Returns False for the schemas and tables of bothends, so that Alembic does not compare them with your models.
 
     Alembic calls it with each ``name``, its ``type_`` (such as ``table``) and the ``parent_names`` around it. In
-    ``env.py``: ``context.configure(..., include_name=include_name)``. Alembic takes every table without a model for one that
-    was deleted, and events that wait would go with it. ``bothends schema apply`` makes and changes these tables. Where the
-    service has a schema of another name: ``functools.partial(include_name, schema="...")``.
+    ``env.py``: ``context.configure(..., include_name=include_name)``. If your services have another ``schema``, or several,
+    pass ``functools.partial(include_name, schema=["shop_events", "billing_events"])``.
     """
-    if type_ == "schema":
-        return name != schema
-    table = name if type_ == "table" else parent_names.get("table_name")
-    return parent_names.get("schema_name") != schema and not (table or "").startswith(_PREFIX)
+    schemas = {schema} if isinstance(schema, str) else set(schema)
+    if (name if type_ == "schema" else parent_names.get("schema_name")) in {*schemas, _BROKER_SCHEMA}:
+        return False
+    table = (name if type_ == "table" else parent_names.get("table_name")) or ""
+    if table.startswith(_PREFIX):
+        return False
+    # Alembic gives the default schema no name, and the application's tables may be in it too.
+    return not (parent_names.get("schema_name") is None and is_own_table(table) and _default_schema() in schemas)
+
+
+def _default_schema() -> str | None:
+    from alembic import context
+
+    try:
+        return context.get_context().dialect.default_schema_name
+    except NameError:  # called without an env.py
+        return None

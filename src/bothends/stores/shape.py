@@ -18,7 +18,7 @@ from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["Columns", "Shape", "columns_file", "never_on_first_line", "shape_of"]
+__all__ = ["Columns", "Shape", "columns_file", "is_own_table", "never_on_first_line", "shape_of"]
 
 Columns = Mapping[str, frozenset[str]]
 """The names of the columns, by table."""
@@ -100,6 +100,12 @@ def _known(dialect: str, *, first_line: bool = False) -> Mapping[int, Columns]:
         tables |= {table: frozenset(names.split()) for table, names in changed.items()}
         known[int(version)] = {table: names for table, names in tables.items() if names}
     return known
+
+
+def is_own_table(name: str) -> bool:
+    """Returns whether some version has a table or a numbered partition of this name on PostgreSQL."""
+    table = name.rstrip("0123456789").removesuffix("_")
+    return table == "left_positions" or any(table in tables for tables in _known("postgresql").values())
 
 
 def never_on_first_line(dialect: str) -> frozenset[str]:
