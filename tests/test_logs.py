@@ -4,7 +4,10 @@ import io
 import json
 import logging
 import logging.config
+import logging.handlers
+import sys
 import warnings
+from pathlib import Path
 
 import pytest
 
@@ -161,3 +164,41 @@ def test_what_an_error_advises_is_never_cut_off(format: str) -> None:
     assert "stop all workers of the group, then start them once with --adopt" in first
     assert "do this" in second
     assert len(second) < 1_000
+
+
+def test_a_log_file_of_the_application_gets_each_line_once_redacted_and_at_its_own_level(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file, root, shop = logging.FileHandler(tmp_path / "shop.log"), logging.getLogger(), logging.getLogger("shop_with_level")
+    mails: list[logging.LogRecord] = []
+    mailer = logging.handlers.SMTPHandler("127.0.0.1", "shop", "admin", "error")
+    mailer.emit = mails.append  # type: ignore[method-assign,assignment]
+    mailer.setLevel("ERROR")
+    root.handlers[:] = [logging.StreamHandler(), logging.StreamHandler(sys.stdout), file, mailer]
+    root.setLevel("WARNING")
+    shop.setLevel("INFO")
+    shop.addHandler(file)
+    for _ in range(2):
+        logs.setup("json", "info")
+    logs.get("worker").info("ready")
+    shop.info("sold")
+    with logs.about(dict, lambda text: text.replace("ada", "[redacted]")):
+        logs.get("worker").error("message_dead", error="no ada")
+        logging.getLogger("library").error("no %s", "ada")
+    shop.removeHandler(file)
+    file.close()
+    assert (tmp_path / "shop.log").read_text().splitlines() == ["sold", "message_dead error=no [redacted]", "no [redacted]"]
+    assert [mail.name for mail in mails] == ["library"]
+    printed = capsys.readouterr()
+    assert (printed.out, len(printed.err.splitlines())) == ("", 4)
+
+
+def test_basic_config_takes_effect_while_the_application_is_imported() -> None:
+    logging.getLogger().handlers.clear()
+    stream, own = lines("json"), io.StringIO()
+    with logs.importing():
+        logs.get().warning("before")
+        logging.basicConfig(stream=own, format="%(message)s")
+    logs.get().warning("after")
+    assert own.getvalue() == "after\n"
+    assert [json.loads(line)["event"] for line in stream.getvalue().splitlines()] == ["before", "after"]

@@ -10,10 +10,11 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
+import os
 import sys
 import warnings
 from base64 import b64encode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import partialmethod
@@ -23,7 +24,18 @@ from bothends.core.error_texts import describe_error, is_small, text_of, traceba
 from bothends.core.terminal import inert
 from bothends.errors import hint
 
-__all__ = ["EventLogger", "JsonFormatter", "MessageFields", "TextFormatter", "about", "get", "mute", "one_line", "setup"]
+__all__ = [
+    "EventLogger",
+    "JsonFormatter",
+    "MessageFields",
+    "TextFormatter",
+    "about",
+    "get",
+    "importing",
+    "mute",
+    "one_line",
+    "setup",
+]
 
 VALUE_MAX = 2_000
 TRACE_MAX = 8_000
@@ -152,7 +164,8 @@ def _redact(record: logging.LogRecord, hide: Callable[[str], str]) -> None:
 def setup(format: str = "auto", level: str = "info", stream: TextIO | None = None, **always: object) -> None:
     """Sends all log lines of this process to ``stream`` (default: stderr). ``always`` are fields of every line.
 
-    Called only in processes that bothends starts. Inside an application's own process, its logging stays as it is.
+    Called only in processes that bothends starts. Inside an application's own process, its logging stays as it is. The
+    application's root handlers are kept, except those that write to stderr or stdout and would repeat each line there.
 
     Loggers of the application and its libraries write from ``level`` on, but never below ``info``, since their debug lines
     may contain passwords and bodies. To get those, the application sets the level of its own logger.
@@ -163,10 +176,70 @@ def setup(format: str = "auto", level: str = "info", stream: TextIO | None = Non
     handler.addFilter(MessageFields())
     handler.setFormatter(JsonFormatter(always) if as_json else TextFormatter(always))
     warnings.showwarning = _log_warning
-    root = logging.getLogger()
-    root.handlers[:] = [handler]
     get().logger.setLevel(level.upper())
-    root.setLevel(max(logging.INFO, get().logger.level))
+    _install(handler, max(logging.INFO, get().logger.level))
+
+
+@contextlib.contextmanager
+def importing() -> Iterator[None]:
+    """Surrounds the import of the application, after ``setup``. Its ``logging.basicConfig`` would do nothing while the root
+    logger has a handler, so ours serves as the last resort meanwhile."""
+    root, last_resort = logging.getLogger(), logging.lastResort
+    handler = logging.lastResort = next(one for one in root.handlers if isinstance(one, _Quiet))
+    level, own_level = root.level, get().logger.level
+    root.removeHandler(handler)
+    try:
+        yield
+    finally:
+        logging.lastResort = last_resort
+        get().logger.setLevel(own_level)
+        _install(handler, level)
+
+
+def _install(handler: logging.Handler, level: int) -> None:
+    """Puts ``handler`` first, so that its filter has redacted a record before the application's handlers get it."""
+    root = logging.getLogger()
+    kept = [one for one in root.handlers if not isinstance(one, _Quiet) and not _writes_to_console(one)]
+    root.handlers[:] = [handler, *(one if isinstance(one, _Forwarder) else _Forwarder(one, root.level) for one in kept)]
+    root.setLevel(level)
+
+
+def _writes_to_console(handler: logging.Handler) -> bool:
+    stream: Any = getattr(getattr(handler, "console", None), "file", None) or getattr(
+        handler, "stream", None
+    )  # Rich has a console
+    try:
+        return stream in (sys.stdout, sys.stderr) or any(os.path.sameopenfile(stream.fileno(), fd) for fd in (1, 2))
+    except (AttributeError, OSError, ValueError):  # it has no open file
+        return False
+
+
+class _Forwarder(logging.Handler):
+    """Passes records to a root handler of the application, as if the root logger still had the application's level.
+
+    A handler that sends mails gets no records of bothends: it would send one for each dead letter, while the worker waits.
+    """
+
+    def __init__(self, target: logging.Handler, root_level: int) -> None:
+        super().__init__()
+        self._target = target
+        self._root_level = root_level
+        self._sends_mails = any(kind.__name__ in ("SMTPHandler", "AdminEmailHandler") for kind in type(target).__mro__)
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        logger, has_level = logging.getLogger(record.name), False
+        while logger.parent is not None:
+            if self._target in logger.handlers or (self._sends_mails and logger.name == "bothends"):
+                return False
+            has_level |= bool(logger.level) and logger.name != "bothends"  # `setup` has set that one
+            logger = logger.parent
+        if record.levelno < max(self._target.level, 0 if has_level else self._root_level):
+            return False
+        try:
+            return bool(self._target.handle(record))
+        except Exception:  # a log file that cannot be opened must not end a worker's thread
+            self.handleError(record)
+            return False
 
 
 def _log_warning(
