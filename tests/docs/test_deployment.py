@@ -37,6 +37,17 @@ def test_every_process_that_is_deployed_is_probed() -> None:
     assert re.findall(r"(\w+)Probe: .*/readyz", FILES["bothends.yaml"]) == ["readiness"] * 2  # an outage restarts nothing
 
 
+def test_the_kubernetes_example_creates_the_tables_and_the_topics() -> None:
+    assert re.findall(r"command: \[bothends, (schema|topics),", FILES["bothends.yaml"]) == ["schema", "topics"]
+
+
+def test_no_page_installs_bothends_by_its_name_which_no_index_has() -> None:
+    pages = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/**/*.md")]
+    by_name = re.compile(r"(?i)(install|needs?) ['\"`]*bothends\[")
+    assert [page.name for page in pages if by_name.search(page.read_text("utf-8"))] == []
+    assert ".whl" in FILES["Dockerfile"]
+
+
 URLS = re.findall(r"\| `(kafka://[^`]+)` \|", (ROOT / "docs/how-to/kafka.md").read_text("utf-8"))
 
 
