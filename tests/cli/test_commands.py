@@ -150,7 +150,10 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
     assert "2 messages will be handled (not in the inbox), 4 dropped as copies" in bothends(
         "consumers", "reset", "stock", "--to", "2000-01-01T00:00:00Z", "--dry-run"
     )
-    running = run(shelf.store.inbox.mark_start(shelf.consumer(), this_process(), '[["orders","0"]]'), shelf.connection)
+    running = run(
+        shelf.store.inbox.mark_start(shelf.consumer(), this_process(shelf.store.dialect.has_server), '[["orders","0"]]'),
+        shelf.connection,
+    )
     bothends("consumers", "reset", "stock", "--to", "earliest", *CHANGE, status=2)
     assert ("a handler of inventory.stock still runs" in bothends.err, position()) == (True, 6)
     run(shelf.store.inbox.unmark_start([running]), shelf.connection)

@@ -28,7 +28,12 @@ from tests.waiting import HANG_S, freeze, until
 
 def begin(shelf: Shelf, *ids: str, age_s: float, call: Call | None = None, worker: str | None = None) -> None:
     names, said = json.dumps([["orders", id] for id in ids]), call.encoded() if call else ""
-    number = run(shelf.store.inbox.mark_start(shelf.consumer(), worker or this_process(), names, call=said), shelf.connection)
+    number = run(
+        shelf.store.inbox.mark_start(
+            shelf.consumer(), worker or this_process(shelf.store.dialect.has_server), names, call=said
+        ),
+        shelf.connection,
+    )
     shelf.sql("update {s}.runs set opened = {ago:age_s} where id = :id", id=number, age_s=age_s)
 
 
@@ -40,8 +45,8 @@ def test_the_command_lists_the_longest_first(bothends: Cli, shelf: Shelf) -> Non
     head, *lines = (line.split("\t") for line in bothends("running").splitlines())
     assert head == ["running for", "consumer", "name", "key", "attempt", "message", "worker"]
     assert [line[3:] for line in lines] == [
-        ["[red]o-1", "2", "m1", this_process()],
-        ["", "1", "m2 and 2 more", this_process()],
+        ["[red]o-1", "2", "m1", this_process(shelf.store.dialect.has_server)],
+        ["", "1", "m2 and 2 more", this_process(shelf.store.dialect.has_server)],
         ["", "", "one of 2 messages", "elsewhere/1:7:7 (may have died)"],
     ]
     assert "\x1b" not in bothends.out
@@ -67,7 +72,8 @@ def test_status_counts_the_runs_and_health_names_a_long_one(bothends: Cli, shelf
 
 
 def test_the_run_of_a_killed_process_is_gone_before_its_parent_notices(bothends: Cli, shelf: Shelf) -> None:
-    asks = "from bothends.system.processes import this_process; print(this_process(), flush=True); input()"
+    name = f"this_process({shelf.store.dialect.has_server})"
+    asks = f"from bothends.system.processes import this_process; print({name}, flush=True); input()"
     with subprocess.Popen([sys.executable, "-c", asks], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as child:
         begin(shelf, "m1", age_s=0.0, worker=child.stdout.readline().strip())
         assert [one["worker_alive"] for one in bothends.json("running")] == [True]
@@ -125,7 +131,7 @@ def test_a_handler_that_holds_the_interpreters_lock_is_seen_until_it_is_killed(
 
     def from_another_host() -> list[dict[str, Any]]:
         with monkeypatch.context() as patch:
-            patch.setattr("bothends.stores.common.running.lives", lambda name: None)
+            patch.setattr("bothends.stores.common.running.lives", lambda *_: None)
             return list(bothends.json("running"))
 
     started = Running(bothends.folder, "run", watchdog=True, BOTHENDS_DATABASE_URL=url)
@@ -142,7 +148,7 @@ def test_a_handler_that_holds_the_interpreters_lock_is_seen_until_it_is_killed(
     finally:
         started.process.kill()
         started.process.wait(HANG_S)
-    until(lambda: not lives(seen["worker"]))
+    until(lambda: not lives(seen["worker"], not url.startswith("sqlite")))
     assert bothends.json("running") == []
     if not url.startswith("sqlite"):
         until(lambda: not from_another_host())

@@ -185,7 +185,7 @@ def test_a_cause_is_told_once_in_its_time_and_only_so_many_are(kind, tmp_path, r
         assert claims("acb") == [True, True, False]
         run(notices.told(store.admin, "a"), connection)
         earlier = "update {s}.meta set value = :at || substr(value, length(value) - :length + 1) where name = :name"
-        for cause, fields in (("a", []), ("c", [this_process()])):
+        for cause, fields in (("a", []), ("c", [this_process(store.dialect.has_server)])):
             rest = f" {json.dumps(fields)}"
             at = str(time.time() - 600)
             connection.execute(store.admin.change(earlier, at=at, length=len(rest), name=f"notice:{cause}"))

@@ -240,11 +240,11 @@ class Simulation:
         process = self.processes[name] = Process(self, name, main)
         return process
 
-    def lives(self, name: str) -> bool:
+    def lives(self, name: str, has_server: bool = False) -> bool:
         found = self.processes.get(name)
         return found is not None and not found.over
 
-    def _name(self) -> str:
+    def _name(self, has_server: bool) -> str:
         return here().process.name
 
     # Points

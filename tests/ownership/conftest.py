@@ -76,6 +76,7 @@ class Site:
         through: Network | None = None,
         lease_s: float = 4.0,
         release: Release | None = None,
+        module: str = "shop",
         **options: Any,
     ) -> Process:
         """Starts a process, and returns when it is ready. ``options`` are those of ``shop.Options``."""
@@ -83,7 +84,7 @@ class Site:
         with (self.folder / "output").open("a") as output:
             process = self._stack.enter_context(
                 Process(
-                    [sys.executable, "-m", "tests.ownership.shop", json.dumps({"consumers": consumers, **options})],
+                    [sys.executable, "-m", f"tests.ownership.{module}", json.dumps({"consumers": consumers, **options})],
                     cwd=self.folder,
                     env=environment,
                     stdin=subprocess.PIPE,

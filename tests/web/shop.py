@@ -218,7 +218,9 @@ class Shop:
         )
         return number
 
-    def run(self, ids: str, call: Call | None = None, *, worker: str = this_process(), age_s: float = 30.0) -> None:
+    def run(
+        self, ids: str, call: Call | None = None, *, worker: str = this_process(has_server=False), age_s: float = 30.0
+    ) -> None:
         """Leaves the start marker of the messages in ``ids``, which commas separate. For SQLite: it opens no session."""
         self.shelf.sql(
             "insert into {s}.runs (consumer, worker, backend_pid, messages, call, opened) "

@@ -40,7 +40,7 @@ class Other:
         if desk.store.dialect.has_server:
             self.session = run(desk.store.sessions.of(self.name).open(self.connection.driver, LEASE_S), self.connection)
         else:
-            monkeypatch.setattr(inbox, "lives", lambda name: self.is_alive)
+            monkeypatch.setattr(inbox, "lives", lambda *_: self.is_alive)
 
     def begins(self, id: str, **options: Any) -> int:
         steps = self.desk.store.inbox.mark_start(self.desk.config.number, self.name, f'[["orders","{id}"]]', **options)
@@ -124,7 +124,7 @@ def test_markers_are_read_again_only_while_a_record_waits(
 def test_a_process_of_this_host_without_heartbeats_claims_nothing(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """As after SIGSTOP, when its sessions have been ended. It is charged with no crash either."""
     desk.declare(lambda event, ctx: None)
-    with closing(Other(desk, monkeypatch, this_process())) as frozen:
+    with closing(Other(desk, monkeypatch, this_process(desk.store.dialect.has_server))) as frozen:
         frozen.begins("1")
         [before] = desk.run(desk.config.open_runs())
         desk.sql(f"delete from {desk.table('sessions')} where worker = :worker returning 1", worker=frozen.name)

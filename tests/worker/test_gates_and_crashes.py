@@ -48,7 +48,7 @@ class Overtaken(Free):
 
 def survives(desk, number, records=(), gates=None):
     """Starts a process that handles these records, or else the keys that are due an hour later."""
-    config = desk.new_config(desk.config.number, dead(number))
+    config = desk.new_config(desk.config.number, dead(desk, number))
     config = replace(config, gates=limit_gates(desk.consumer) if gates is None else gates)
     config.suspects.load(desk.run(config.open_runs()))
     if records:

@@ -100,13 +100,13 @@ def test_running_counts_the_runs_of_live_workers_and_ends_with_the_commit(desk, 
     def handler(event, ctx):
         if ctx.message.id == "a1":
             seen.extend(desk.deliver(of(desk, 1, "a2"), of(desk, 2, "b1")))
-            monkeypatch.setattr("bothends.stores.common.limits.lives", lambda worker: False)
+            monkeypatch.setattr("bothends.stores.common.limits.lives", lambda *_: False)
             seen.extend(after(desk, 1))
             monkeypatch.undo()
         ctx.begin()
         desk.note(ctx)
 
-    desk.worker = this_process()
+    desk.worker = this_process(desk.store.dialect.has_server)
     limited(desk, limit(running=1, by="amount"), handler=handler, effects=True)
     desk.run(desk.store.sessions.open(desk.connection.driver, 60.0))
     assert desk.deliver(of(desk, 1, "a1")) == ["processed"]
@@ -306,7 +306,7 @@ def test_a_slot_of_running_is_left_for_a_consumer_that_was_refused_but_not_for_l
             assert other.deliver(of(other, 1, "o1")) == ["parked"]
 
     greedy, other = sharing(limit(running=1, by="amount"), handler, effects=True)
-    greedy._config = replace(greedy.config, worker=this_process())
+    greedy._config = replace(greedy.config, worker=this_process(greedy.store.dialect.has_server))
     greedy.run(greedy.store.sessions.open(greedy.connection.driver, 60.0))
     assert greedy.deliver(of(greedy, 1, "g1")) + greedy.deliver(of(greedy, 1, "g2")) == ["processed", "parked"]
     assert after(greedy, 0) == []

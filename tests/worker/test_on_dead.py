@@ -292,7 +292,7 @@ def kill(ctx: Any) -> None:
 def count_deaths(desk: Desk) -> int:
     """Starts processes until one has made a dead letter of the message."""
     records = [desk.record("1")]
-    deaths = next(number for number in range(20) if live(desk, records, dead(number)) is not None)
+    deaths = next(number for number in range(20) if live(desk, records, dead(desk, number)) is not None)
     assert desk.rows("id", "runs") == []
     return deaths
 

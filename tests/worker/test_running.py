@@ -139,7 +139,7 @@ def test_a_message_that_runs_alone_is_seen_without_a_statement_more(
             "attempt": 1,
             "began_at": "",
             "age_s": 0,
-            "worker": this_process(),
+            "worker": this_process(desk.store.dialect.has_server),
             "worker_alive": True,
         }
         assert notes == []
@@ -291,7 +291,7 @@ def test_a_note_that_fails_is_tried_again_and_harms_no_handler(
 def mark(desk: Desk) -> Callable[..., int]:
     desk.declare(lambda event, ctx: None)
 
-    def marked(*ids: str, worker: str = this_process(), call: Call | None = None) -> int:
+    def marked(*ids: str, worker: str = this_process(desk.store.dialect.has_server), call: Call | None = None) -> int:
         desk.run(desk.store.sessions.of(worker).open(desk.connection.driver, 60.0))
         names, said = json.dumps([["orders", id] for id in ids]), call.encoded() if call else ""
         return int(desk.run(desk.store.inbox.mark_start(desk.config.number, worker, names, call=said)))
@@ -313,7 +313,7 @@ def test_the_age_is_the_databases_and_has_no_limit(desk: Desk, mark: Callable[..
 @on_postgresql
 def test_a_note_waits_for_no_row(desk: Desk, mark: Callable[..., int]) -> None:
     number, session = mark("a", "b"), desk.run(desk.store.sessions.open(desk.connection.driver, 60.0))
-    note = Note(this_process(), number, session, Call("orders", "b", "order.placed", None, 1))
+    note = Note(this_process(desk.store.dialect.has_server), number, session, Call("orders", "b", "order.placed", None, 1))
     with closing(Desk(desk.store)) as other:
         other.connection.begin()
         other.sql("select name from bothends.sessions for update")
@@ -334,7 +334,7 @@ def test_markers_that_a_live_worker_has_lost_are_no_runs(desk: Desk, mark: Calla
         mark(*ids)
     make_older(desk, 3_600.0)
     desk.deliver(desk.record("handled"))
-    desk.run(desk.store.inbox.void(this_process(), [mark("given up")]))
+    desk.run(desk.store.inbox.void(this_process(desk.store.dialect.has_server), [mark("given up")]))
     assert brief(desk) == [("again", None, None, None, 1)]
 
 

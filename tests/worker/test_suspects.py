@@ -61,15 +61,15 @@ def live(desk: Desk, records: list[Any], worker: str) -> list[str] | None:
         runner.close()
 
 
-def dead(number: int) -> str:
+def dead(desk: Desk, number: int) -> str:
     """The name of a process of this host that is no more."""
-    return f"{processes.this_process().rsplit(':', 2)[0]}:{10**8 + number}:5"
+    return f"{processes.this_process(desk.store.dialect.has_server).rsplit(':', 2)[0]}:{10**8 + number}:5"
 
 
 def lives(desk: Desk, records: list[Any]) -> tuple[int, list[str]]:
     """Starts processes until one lives to the end: the number of deaths, and its outcomes."""
     for deaths in range(10):
-        if (outcomes := live(desk, records, dead(deaths))) is not None:
+        if (outcomes := live(desk, records, dead(desk, deaths))) is not None:
             return deaths, outcomes
     raise AssertionError("it kills for ever")
 
@@ -98,19 +98,19 @@ def test_crashes_none_never_gives_up(desk: Desk) -> None:
     dying(desk, "1", retry=Retry(crashes=None))
     record = desk.record("1")
     for life in range(6):
-        assert live(desk, [record], dead(life)) is None
+        assert live(desk, [record], dead(desk, life)) is None
     assert desk.rows("id", "dead_letters") == []
     dying(desk, retry=Retry(crashes=None))
-    assert live(desk, [record], dead(9)) == ["processed"]
+    assert live(desk, [record], dead(desk, 9)) == ["processed"]
     assert desk.attempts() == [("1", 1)]
 
 
 def test_neighbours_of_a_death_run_alone_once_and_are_charged_nothing(desk: Desk) -> None:
     dying(desk, "2")
     records = [desk.record(str(n), f"k{n}") for n in range(4)]
-    assert live(desk, records, dead(1)) is None
+    assert live(desk, records, dead(desk, 1)) is None
     dying(desk)  # it was the machine
-    assert live(desk, records, dead(2)) == ["processed"] * 4
+    assert live(desk, records, dead(desk, 2)) == ["processed"] * 4
     assert desk.rows("id", "runs") == []
     assert desk.rows("crashes", "dead_letters") == []
 
@@ -144,10 +144,3 @@ def test_a_shared_marker_goes_with_its_last_message() -> None:
     assert list(suspects.settled(("s", "1"))) == []
     assert list(suspects.settled(("s", "2"))) == [7]
     assert list(suspects.settled(("s", "2"))) == []
-
-
-def test_a_process_knows_itself_and_the_dead_of_its_host() -> None:
-    assert processes.lives(processes.this_process()) is True
-    assert processes.lives(processes.this_process() + "1") is False
-    assert processes.lives(dead(1)) is False
-    assert processes.lives("elsewhere:1:1") is None

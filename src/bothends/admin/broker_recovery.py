@@ -24,7 +24,8 @@ __all__ = ["adopt", "check_stopped", "restart_consumers"]
 def check_stopped(console: Console, service: str | None) -> None:
     """Raises Refused while a relay runs: it would publish new events before the lost ones."""
     for database in console.databases(service):
-        if any(lives(process) is not False for process in database.ask(relay_processes(database.store.admin))):
+        admin = database.store.admin
+        if any(lives(process, admin.dialect.has_server) is not False for process in database.ask(relay_processes(admin))):
             raise Refused(f"a relay of {database.name} is running; stop the relays and workers, and run this command again")
 
 

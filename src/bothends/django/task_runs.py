@@ -62,7 +62,7 @@ class TaskRun:
         self._orm = ORM.get()
         self._scope = cast("HandlerScope", RUNNING.get())
         self._delivery = self._scope.delivery
-        self._run = {"worker": worker_id(this_process()), "began": now_text()}
+        self._run = {"worker": worker_id(this_process(has_server=False)), "began": now_text()}
 
     def carry_out(self, call: TaskCall, *, backend: str, queue: str) -> None:
         if self._extras.has_result:

@@ -179,7 +179,7 @@ class Relay:
             host=socket.gethostname()[:255],
             lease_s=self._settings.lease_s,
             former=self._previous_id,
-            process=this_process(),
+            process=this_process(steps.dialect.has_server),
             wants=self._settings.source,
             source=source,
         )

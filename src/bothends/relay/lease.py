@@ -313,7 +313,7 @@ class RelayLease:
     def _deregister_dead_relays(self, others: Sequence[tuple[int, str]]) -> bool:
         """Frees the lanes of relays whose process on this host is gone, before their leases run out. Returns whether there
         were any."""
-        dead = [other for other, process in others if lives(process) is False]
+        dead = [other for other, process in others if lives(process, self._steps.dialect.has_server) is False]
         for other in dead:
             self._run(self._steps.leases.leave(other))
         return bool(dead)

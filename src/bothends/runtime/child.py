@@ -31,6 +31,7 @@ from bothends.runtime.probes import Probes
 from bothends.runtime.replacement import Limits, Replacement
 from bothends.runtime.stand_in import Leased
 from bothends.runtime.supervisor import BEAT_S
+from bothends.stores import open_store
 from bothends.system.processes import this_process
 from bothends.telemetry import logs, sentry
 
@@ -109,7 +110,9 @@ def _leased(app: App, task: Mapping[str, Any]) -> list[Leased]:
         settings = app.settings[consumer.service.name]
         place = need_database(settings), consumer.service.schema
         shortest[place] = min(settings.lease_s, shortest.get(place, settings.lease_s))
-    return [Leased(*place, this_process(), lease_s) for place, lease_s in shortest.items()]
+    return [
+        Leased(*place, this_process(open_store(place[0]).dialect.has_server), lease_s) for place, lease_s in shortest.items()
+    ]
 
 
 def _replacement(app: App, task: Mapping[str, Any], link: Link) -> Replacement | None:

@@ -22,7 +22,7 @@ _TELLING_S = 120.0
 def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps[bool]:
     """Alone. Returns whether this process is the first for ``cause`` within that time, and among the first ``most`` for all
     causes. If so, ``told`` must follow. Callers at the same moment can exceed ``most``."""
-    standing = 0
+    standing, has_server = 0, admin.dialect.has_server
     for row in (yield from dated_rows.read(admin, meta.NOTICE, _ROWS_MAX)):
         # The conditions spare a row that another caller has written anew.
         if row.age_s >= within_s:
@@ -31,7 +31,11 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
                 name=row.name,
                 before=str(int(row.at_s + within_s / 2)),
             )
-        elif row.name == meta.NOTICE + cause and row.fields and (row.age_s >= _TELLING_S or lives(str(row.fields[0])) is False):
+        elif (
+            row.name == meta.NOTICE + cause
+            and row.fields
+            and (row.age_s >= _TELLING_S or lives(str(row.fields[0]), has_server) is False)
+        ):
             yield admin.change(
                 f"delete from {{s}}.meta where name = :name and {admin.contains('value', 'teller')}",
                 name=row.name,
@@ -46,7 +50,7 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
         unique="name",
         returning="name",
         name=meta.NOTICE + cause,
-        fields=json.dumps([this_process()]),
+        fields=json.dumps([this_process(has_server)]),
     )
     return bool(added.rows)
 

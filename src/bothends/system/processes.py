@@ -2,10 +2,15 @@
 
 A name is ``host:pid:started``. ``host`` includes the number of the process-id namespace, since containers may share a host
 name. ``started`` is the time when the process began, since process ids are reused.
+
+A database with a server (``Dialect.has_server``) is shared by machines, and these may have the same host name and namespace
+number. There ``host`` also includes the boot id. A database without a server is used by one machine and has no heartbeats.
+There ``host`` must stay the same after a reboot, or the processes from before it would never be known to have ended.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import socket
 import sys
@@ -19,15 +24,15 @@ _HOST_MAX = 40
 _ASK_S = 5.0
 
 
-def this_process() -> str:
+def this_process(has_server: bool = False) -> str:
     """Returns the name of this process. No other process on this host has had it since boot."""
-    return f"{_host()}:{os.getpid()}:{_started_here(os.getpid())}"
+    return f"{_host(has_server)}:{os.getpid()}:{_started_here(os.getpid())}"
 
 
-def lives(name: str) -> bool | None:
-    """Returns whether the process with that name still runs. None if it is on another host, or hidden from this user."""
+def lives(name: str, has_server: bool = False) -> bool | None:
+    """Returns whether the process with that name still runs. None if it may be on another host, or is hidden from this user."""
     host, _, rest = name.rpartition(":")[0].rpartition(":")
-    if host != _host() or not rest.isdigit():
+    if host != _host(has_server) or not rest.isdigit():
         return None
     if _started(int(rest)) == name.rpartition(":")[2]:
         return True
@@ -80,8 +85,17 @@ def boot_id() -> str:
         return _ask("sysctl", "-n", "kern.bootsessionuuid") or "unknown"
 
 
-def _host() -> str:
-    return f"{socket.gethostname()[:_HOST_MAX]}/{_name_space()}"
+def _host(has_server: bool) -> str:
+    host = f"{socket.gethostname()[:_HOST_MAX]}/{_name_space()}"
+    return f"{host}-{_machine()}" if has_server else host
+
+
+@lru_cache(maxsize=1)
+def _machine() -> str:
+    """Returns a short form of the boot id. If the system hides that or the namespace, nothing tells which processes can see
+    each other. The result is then random, so that each of them counts as another host."""
+    is_known = boot_id() not in ("", "unknown") and (_name_space() != "0" or sys.platform != "linux")
+    return (hashlib.sha256(boot_id().encode()).digest() if is_known else os.urandom(6))[:6].hex()
 
 
 @lru_cache(maxsize=1)

@@ -115,11 +115,11 @@ def _take_lanes(store: Store, connection: Connection) -> int:
             host=socket.gethostname()[:255],
             lease_s=LEASE_S,
             former=None,
-            process=this_process(),
+            process=this_process(store.dialect.has_server),
         )
     )
     for other, process in ask(leases.others(me)):
-        if lives(process) is False:
+        if lives(process, store.dialect.has_server) is False:
             ask(leases.leave(other))
     ask(leases.expire())
     if ask(leases.others(me)) or len(ask(leases.take(me, LANES))) < LANES:

@@ -58,6 +58,8 @@ _MEASURE_SHARE = 20
 _OUTAGE_S = 0.5
 _LOCKED_S, _LOCKED_REST_S = 5.0, 2.0
 """Seconds from which a row that stays locked is logged, and between two tries, each of which delays other consumers."""
+_RANDOM_ID = os.urandom(3).hex()
+"""Tells workers apart that have the same host name and process id, as replicas in containers may."""
 _log = logs.get("worker")
 
 
@@ -68,7 +70,7 @@ def poll_interval_s(lease_s: float, *, failed: bool) -> float:
 
 def process_name() -> str:
     """Returns the name under which ``status`` lists this worker."""
-    return f"{socket.gethostname()}, process {os.getpid()}"
+    return f"{socket.gethostname()}, process {os.getpid()} ({_RANDOM_ID})"
 
 
 class Maintenance:

@@ -291,7 +291,7 @@ class Worker:
             row.id,
             row.group,
             self.store,
-            this_process(),
+            this_process(self.store.dialect.has_server),
             self._lease_s,
             clock.now,
             random.random,

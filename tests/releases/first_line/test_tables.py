@@ -146,9 +146,9 @@ def lease(store, process):
         run(leases.register(name="relay", pid=4711, host="web-1", lease_s=1e6, former=None, process=process), connection)
 
 
-@pytest.mark.parametrize("process", ["web-1/7:4711:99", this_process()], ids=["elsewhere", "here"])
+@pytest.mark.parametrize("process", ["web-1/7:4711:99", None], ids=["elsewhere", "here"])
 def test_a_relay_that_runs_is_named_and_nothing_is_changed(site, store, monkeypatch, process):
-    lease(store, process)
+    lease(store, process or this_process(store.dialect.has_server))
     before = rows.tables(site)
     monkeypatch.setattr(schema, "sleep", lambda _: None)
     with pytest.raises(ConfigError, match=r"nothing was changed in .*: a relay is running \(process 4711 on web-1\); .* stop"):
@@ -164,7 +164,7 @@ def test_the_lease_of_a_relay_that_was_killed_elsewhere_is_waited_for(store, mon
 
 
 def test_the_lease_of_a_relay_that_was_killed_on_this_machine_is_not_waited_for(store, caplog):
-    lease(store, f"{this_process()}0")
+    lease(store, f"{this_process(store.dialect.has_server)}0")
     assert schema.apply(store)[0] == "first_line up"
     assert not caplog.messages
 

@@ -275,7 +275,7 @@ class InboxSteps(LimitSteps):
             worker=worker,
         )
         # Of another host only the connection is known, which may stay open longer than the process.
-        here = {name: lives(name) for name in {row[1] for row in result.rows}}
+        here = {name: lives(name, self._texts.dialect.has_server) for name in {row[1] for row in result.rows}}
         found = []
         for id, name, messages, alone, crashes, lapses, age_s, connected in reversed(result.rows):
             alive = bool(connected if here[name] is None else here[name])

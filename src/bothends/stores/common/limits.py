@@ -120,7 +120,7 @@ class LimitSteps(LineSteps):
         found = yield self._texts.sql(
             f"select r.id, r.worker, r.slots, {self._connected} from {{s}}.runs r where r.slots is not null and not r.voided"
         )
-        here = {name: lives(name) for name in {row[1] for row in found.rows}}
+        here = {name: lives(name, self._texts.dialect.has_server) for name in {row[1] for row in found.rows}}
         ended = select_ended({id for id, _, _, connected in found.rows if connected is not None and not connected})
         return Counter(
             counter

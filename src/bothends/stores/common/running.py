@@ -61,7 +61,7 @@ class RunningSteps:
     def begun(self, consumers: Collection[int]) -> Steps[list[Begun]]:
         """Alone, and only reads. Returns the newest MARKERS_MAX open start markers of these consumers, the newest first."""
         found = yield self._texts.sql(_BEGUN, consumers=self._texts.values(consumers), most=MARKERS_MAX)
-        here = {name: lives(name) for name in {row[2] for row in found.rows}}
+        here = {name: lives(name, self._texts.dialect.has_server) for name in {row[2] for row in found.rows}}
         markers = [
             Begun(id, consumer, worker, _names(names), Call.decoded(call), age_s, at, Handled(handled or 0), here[worker])
             for id, consumer, worker, names, call, age_s, at, handled in found.rows

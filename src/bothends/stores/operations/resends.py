@@ -17,9 +17,9 @@ def try_lease(admin: AdminSteps, resend: str) -> Steps[bool]:
     """Inside. Takes or renews the row ``meta.RESENDING``. Returns False if another command has it."""
     yield from admin.lock(meta.RESENDING)
     for row in (yield from dated_rows.read(admin, meta.RESENDING, 1)):
-        if row.fields[0] != resend and row.age_s < LEASE_S and lives(row.fields[1]) is not False:
+        if row.fields[0] != resend and row.age_s < LEASE_S and lives(row.fields[1], admin.dialect.has_server) is not False:
             return False
-    yield from dated_rows.write(admin, meta.RESENDING, [resend, this_process()])
+    yield from dated_rows.write(admin, meta.RESENDING, [resend, this_process(admin.dialect.has_server)])
     return True
 
 

@@ -130,7 +130,7 @@ class PostgresqlSessions(SessionSteps):
 
     def renew(self, sessions: Sequence[Session], lease_s: float) -> Steps[None]:
         if sessions:
-            worker = self._worker or this_process()
+            worker = self._worker or this_process(has_server=True)
             _ = yield self._texts.sql(_RENEW, names=texts(set(sessions)), lease_s=float(lease_s), worker=worker)
 
     def renew_all(self, worker: str) -> Steps[None]:

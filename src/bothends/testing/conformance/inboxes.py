@@ -225,7 +225,7 @@ class InboxConformance(Bench):
                 work.do(sessions.renew([session], LEASE_S))
                 assert (work.do(sessions.expire(before)), work.do(sessions.end_frozen(watch, clock))) == (0, 0), "it is alive"
             before = [one for one in work.do(sessions.heartbeats()) if one.session == session]
-            work.do(sessions.renew_all(this_process()))
+            work.do(sessions.renew_all(this_process(work.store.dialect.has_server)))
             assert work.do(sessions.expire(before)) == 0, "its supervisor stands in for it"
             until(lambda: work.do(sessions.end_frozen(watch, clock)), "it is ended")
         assert fresh.result() == {("shop", "m1")}

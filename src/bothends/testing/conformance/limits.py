@@ -131,7 +131,7 @@ class LimitConformance(Bench):
     def test_a_slot_of_running_ends_with_its_start_marker(self, work: Work, consumer: int) -> None:
         """Fails: more handlers run at once than ``running=`` allows, or slots are never given back."""
         inbox = work.store.inbox
-        me = this_process()
+        me = this_process(work.store.dialect.has_server)
         work.do(work.store.sessions.open(work.connection.driver, LEASE_S))
         markers = [work.do(inbox.mark_start(consumer, me, f'[["shop","{id}"]]')) for id in ("m1", "m2")]
         with work.transaction():
