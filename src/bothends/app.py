@@ -59,6 +59,11 @@ class App:
             raise ConfigError(f"{self.name} has no service {service!r}; it has {', '.join(one.name for one in self.services)}")
         return found
 
+    def preload(self) -> None:
+        """Imports the code that only workers need, before a later deployment can replace it. Raises ConfigError."""
+        for preload in dict.fromkeys(consumer.preload for consumer in self.declared() if consumer.preload is not None):
+            preload()
+
     def full_name(self, consumer: Consumer) -> str:
         """Returns the consumer's name with the group prefix of the environment."""
         return self.settings[consumer.service.name].group_prefix + consumer.name

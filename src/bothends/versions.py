@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Literal, TypeVar
 
+from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
 from bothends.events import Cast, EventType, describe
 
@@ -56,6 +57,7 @@ def _registering(way: Literal["up", "down"], old: EventType, new: EventType, may
         raise ConfigError(f"@downcast is for plain JSON, and {new.type} has codec=; upgrade its consumers before its producer")
 
     def register(function: F) -> F:
+        check_function(f"the @{way}cast function", function, "event")
         if way in new.casts:
             raise ConfigError(f"{new.cls.__qualname__} has two functions with @{way}cast; remove one")
         new.casts[way] = Cast(old, function, may_drop)

@@ -5,7 +5,7 @@ import contextlib
 import signal
 import sqlite3
 import threading
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -169,6 +169,23 @@ async def test_coroutine_handlers_run_on_this_loop_with_the_lifespan(urls: dict[
         await asyncio.to_thread(place, shop, tmp_path, "a")
         await asyncio.to_thread(until, lambda: len(seen) == 2)
     assert seen == ["entered", ("a", "resource", True), "left"]
+
+
+async def test_a_synchronous_lifespan_opens_and_closes_on_one_thread_beside_the_loop(urls: dict[str, str]) -> None:
+    threads = []
+
+    @contextlib.contextmanager
+    def lifespan() -> Iterator[None]:
+        threads.append(threading.current_thread())
+        yield
+        threads.append(threading.current_thread())
+
+    shop = Service("shop", lifespan=lifespan, **urls)
+    shop.consumer("stock").handle(OrderPlaced)(lambda order: None)
+    async with running(shop, relay=False):
+        pass
+    opened, closed = threads
+    assert opened is closed is not threading.current_thread()
 
 
 async def test_a_service_without_consumers_can_embed_only_the_relay(urls: dict[str, str], tmp_path: Path) -> None:

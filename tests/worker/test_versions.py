@@ -87,7 +87,7 @@ def test_a_tombstone_reaches_old_and_new_consumers(desk: Desk, known: Any) -> No
         (lambda old: None, "returned a NoneType"),
         (lambda old: [old, old], "returned a list"),
         (None, "the oldest that this consumer reads is 2"),
-        (asyncio.sleep, "is asynchronous"),
+        (lambda old: asyncio.sleep(0), "is asynchronous"),
     ],
 )
 def test_what_cannot_be_upcast_is_dead_with_its_original_bytes(desk: Desk, function: Any, said: str) -> None:

@@ -32,6 +32,7 @@ from bothends.explorer.world.recorder import Recording, Runaway
 from bothends.explorer.world.workers import ExploredIntake, Relaying, defined_at
 from bothends.handling.transactions.job_runs import plan as plan_job
 from bothends.service import Consumer, Service
+from bothends.service.lifespans import call_lifespan
 from bothends.stores import Store
 from bothends.testing.clock import seconds_to_next_retry
 
@@ -372,7 +373,7 @@ class Run:
     def _enter(self, service: Service) -> Any:
         if service.lifespan is None:
             return None
-        lifespan = service.lifespan()
+        lifespan = call_lifespan(service.lifespan)
         self._lifespans.append(lifespan)
         return self._simulation.run_async(lifespan.__aenter__())
 

@@ -37,6 +37,7 @@ from bothends.runtime.replacement import Replacement
 from bothends.runtime.threads import Component, ComponentThreads
 from bothends.runtime.topic_maker import TopicMaker
 from bothends.service import Consumer, Service
+from bothends.service.lifespans import call_lifespan
 from bothends.service.verifiable import manifest_topics
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
@@ -107,6 +108,7 @@ class Assembly:
                 purged |= {service: [] for outbox in outboxes for service in outbox.services}
                 describes["outboxes"] = [outbox.name for outbox in outboxes]
             if task["role"] in ("work", "both"):
+                await asyncio.to_thread(self._app.preload)
                 consumers = self._app.consumers(task.get("service"), task.get("consumers") or ())
                 runtime_dir = directory(self._app.settings[consumers[0].service.name].runtime_dir)
                 membership = MemberNumber([self._group(c) for c in consumers], runtime_dir, index=task.get("member"))
@@ -352,11 +354,11 @@ class Assembly:
         return self._app.settings[consumer.service.name].group_prefix + consumer.name
 
     async def _lifespans(self, stack: contextlib.AsyncExitStack, consumers: Sequence[Consumer]) -> dict[str, Any]:
-        """Enters each service's lifespan once per process, on the event loop of the handlers. Returns the yielded objects."""
+        """Enters each service's lifespan once per process, an asynchronous one on the event loop. Returns what they yield."""
         resources: dict[str, Any] = {}
         for service in dict.fromkeys(consumer.service for consumer in consumers):
             if service.lifespan is not None:
-                resources[service.name] = await stack.enter_async_context(service.lifespan())
+                resources[service.name] = await stack.enter_async_context(call_lifespan(service.lifespan, in_thread=True))
         return resources
 
     def _check_schemas(self) -> None:

@@ -69,8 +69,11 @@ def _prepare(task: Mapping[str, Any]) -> bytes:
     """Imports the application and all modules that its task will need. Returns the answer to the parent's ``check``."""
     logs.setup(task["log_format"], task["log_level"], role="spare", pid=os.getpid())
     try:
-        app = load(task["app"], task["flags"])
+        with logs.importing():
+            app = load(task["app"], task["flags"])
         prepare(app)
+        if task["role"] != "relay":
+            app.preload()
         return WORKS if "check" in task and app.check(**task["check"]) else IDLE
     except BaseException as error:
         # Debug only: the error occurs again when the task starts, and is reported there.
@@ -133,8 +136,8 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
 
     # Set before the application is imported, so that a SIGTERM during the import also stops the process.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
-    app = load(task["app"], task["flags"])
-    logs.setup(task["log_format"], task["log_level"], role=task["role"], pid=os.getpid())  # the import may have set up its own
+    with logs.importing():
+        app = load(task["app"], task["flags"])
     _need_real_threads()
     settle_memory()
     meter, probes = (Meter(), Probes(task["stuck_s"])) if task.get("metrics") else (None, None)

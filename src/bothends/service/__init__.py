@@ -29,10 +29,21 @@ from bothends.foreign import ForeignJson
 from bothends.inbox import Inbox
 from bothends.jobs import JobRun
 from bothends.outbox import Outbox
-from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, gives_coroutines, name_of
+from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, JobDecorator, gives_coroutines, name_of
+from bothends.service.lifespans import Lifespan
 from bothends.service.limits import check_limits_agree, check_limits_of_handler
 from bothends.service.on_dead import build_on_dead_decorator
-from bothends.service.rules import check_command, check_keep, check_queues, check_ranges, check_sequence, whole
+from bothends.service.rules import (
+    check_command,
+    check_functions,
+    check_keep,
+    check_queues,
+    check_ranges,
+    check_retry,
+    check_sequence,
+    names_of,
+    whole,
+)
 from bothends.telemetry import logs
 from bothends.timers import Timers
 from bothends.versions import chain, check_upcasters
@@ -109,6 +120,8 @@ class Consumer:
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
     find_cancelled: Callable[[AdminSteps, Sequence[Message]], Steps[dict[tuple[str, str], Handler]]] | None = None
     """Finds the messages that their sender has cancelled. Returns, by source and id, the handler that settles each."""
+    preload: Callable[[], None] | None = None
+    """Imports code that only its workers need. They call it at their start. Raises ConfigError."""
     bands: tuple[str, ...] = ()
     """For such a queue, the topics of its priorities, the highest first. It reads all of them, or only the middle one."""
     makes_bands: bool = False
@@ -298,7 +311,8 @@ class Service:
         publish: The retry policy for events that the broker refuses.
         session_factory: Makes the SQLAlchemy session of one run. It is called with ``bind=`` the worker's own connection.
         include: Modules that register handlers. Workers import them.
-        lifespan: Opens what handlers need, once per process. What it yields is ``ctx.resources``.
+        lifespan: Returns a context manager, synchronous or asynchronous, that opens what handlers need, once per process.
+            What it yields is ``ctx.resources``.
         middleware: Functions ``(event, ctx, call_next)`` around each run, the first one outermost.
         repeated_headers: False refuses an event with two headers of one name, for brokers that cannot carry them.
         format: The JSON envelope that older consumers of its topics expect. Each body is written inside of it, and the
@@ -312,7 +326,7 @@ class Service:
             then list them in the topic ``TOPIC.bothends-manifests``, by which consumers find what never arrived.
 
     Raises:
-        ConfigError: For a wrong name, rule or duration, and for a ``format`` that cannot be written.
+        ConfigError: For a wrong name, rule, duration or function, and for a ``format`` that cannot be written.
     """
 
     inbox: Inbox
@@ -331,7 +345,7 @@ class Service:
         publish: Retry = PUBLISH_RETRY,
         session_factory: Callable[..., Session] | Callable[..., AsyncSession] | None = None,
         include: Sequence[str] = (),
-        lifespan: Callable[[], AbstractAsyncContextManager[Any]] | None = None,
+        lifespan: Lifespan | None = None,
         middleware: Sequence[Callable[..., Any]] = (),
         repeated_headers: bool = True,
         format: ForeignJson | None = None,
@@ -341,6 +355,8 @@ class Service:
         outbox_keep: timedelta | None = None,
     ) -> None:
         check_keep(name, outbox_keep, debezium=debezium)
+        check_retry(f"service {name}: publish", publish)
+        middleware = check_functions(middleware, lifespan=lifespan, session_factory=session_factory)
         if format is not None:
             format.check_writable()
         if not _SERVICE_NAME.fullmatch(name):
@@ -357,9 +373,9 @@ class Service:
         self.session_factory = session_factory
         self.orm: Callable[[Consumer], object] | None = None
         """Makes the ``Orm`` for one connection of a consumer. ``bothends.django`` sets it."""
-        self.include = tuple(include)
+        self.include = names_of(include)
         self.lifespan = lifespan
-        self.middleware = tuple(middleware)
+        self.middleware = middleware
         self.redactor = Redactor(redact)
         self.redact = tuple(redact)
         self.consumers: dict[str, Consumer] = {}
@@ -455,6 +471,7 @@ class Service:
                 queue cannot do.
         """
         check_consumer_name(name)
+        check_retry(f"consumer {name}: retry", retry)
         if name in self.consumers:
             raise ConfigError(f"service {self.name} has a consumer {name!r} already; a second needs a name of its own")
         consumer = Consumer(
@@ -465,9 +482,9 @@ class Service:
             retry=retry,
             start=start,
             format=format,
-            declared_topics=None if topic is None else (topic,) if isinstance(topic, str) else tuple(topic),
+            declared_topics=None if topic is None else names_of(topic),
             timeout_s=float(timeout_s),
-            aliases=tuple(aliases),
+            aliases=names_of(aliases),
             batch_max=whole(name, "batch_max", batch_max),
             concurrency=None if concurrency is None else whole(name, "concurrency", concurrency),
             at_most_once=at_most_once,
@@ -477,7 +494,7 @@ class Service:
             dead_letter_topic=dead_letter_topic,
             gap=gap,
             gap_patience=gap_patience,
-            reply_to=(reply_to,) if isinstance(reply_to, str) else tuple(reply_to),
+            reply_to=names_of(reply_to),
             ordered=ordered,
             late=late,
             limits=limits_of(f"consumer {name}", limit),
@@ -485,7 +502,7 @@ class Service:
         check_ranges(consumer)
         check_queues(consumer, self.consumers.values())
         self.consumers[name] = consumer
-        self.inbox.alias(name, *aliases)
+        self.inbox.alias(name, *consumer.aliases)
         return consumer
 
     def ask(
@@ -579,8 +596,10 @@ class Service:
         owner: str | None = None,
         runbook: str | None = None,
         aliases: Sequence[str] = (),
-    ) -> HandlerDecorator[JobRun]:
+    ) -> JobDecorator:
         """Declares a function ``(run, ctx)`` that workers run on a schedule, one run at a time.
+
+        The function may leave out ``ctx``, or both parameters.
 
         A job is a consumer whose messages are its planned times. ``name``, ``retry``, ``timeout_s``, ``owner``, ``runbook``
         and ``aliases`` are those of ``consumer``, and ``effects`` is that of ``Consumer.handle``.
@@ -598,6 +617,7 @@ class Service:
         from bothends.core.schedule import Schedule
 
         schedule = Schedule(name, every=every, cron=cron, timezone=timezone, missed=missed)
+        check_retry(f"job {name}: retry", retry)
         if retry.then == "hold":
             raise ConfigError(f"job {name}: a dead run holds nothing; Retry(attempts=None) lets later runs wait for a failure")
         consumer = self.consumer(
@@ -613,7 +633,7 @@ class Service:
             inbox_keep=timedelta(days=7, seconds=retry_horizon_s(retry) + 1),
         )
         consumer.schedule = schedule
-        return consumer.handle(JobRun, effects=effects)
+        return JobDecorator(consumer, JobRun, effects)
 
     def saga(
         self,

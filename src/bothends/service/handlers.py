@@ -13,6 +13,7 @@ from bothends.core.retry import Retry
 from bothends.deprecated.sync_wrappers import runs_coroutines
 from bothends.errors import ConfigError
 from bothends.events import EventType, describe
+from bothends.jobs import JobRun
 from bothends.message import Message
 
 if TYPE_CHECKING:
@@ -28,8 +29,10 @@ __all__ = [
     "BatchHandlerDecorator",
     "Handler",
     "HandlerDecorator",
+    "JobDecorator",
     "gives_coroutines",
     "is_async_handler",
+    "is_required",
     "name_of",
     "refuse_uncallable",
 ]
@@ -68,6 +71,10 @@ class Handler:
     """Returns an event's value of a limit's ``by``."""
     skips_run: bool = False
     """Whether it replaces the handler of a message that needs no run. It passes no gate and no middleware."""
+    takes_event: bool = True
+    """False for a job without parameters."""
+    skips_on_dead: bool = False
+    """Whether the ``on_dead`` function of its event type does not apply to it."""
 
     @property
     def name(self) -> str:
@@ -107,11 +114,17 @@ def _name_context(parameters: Sequence[inspect.Parameter]) -> str:
     return _named(parameters[1].annotation) if len(parameters) > 1 else ""
 
 
-def refuse_uncallable(fn: Callable[..., object], parameters: Sequence[inspect.Parameter], *, batch: bool) -> None:
+def is_required(parameter: inspect.Parameter) -> bool:
+    return parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+
+
+def refuse_uncallable(
+    fn: Callable[..., object], parameters: Sequence[inspect.Parameter], *, batch: bool, first: str = "event"
+) -> None:
     """Raises ConfigError for a generator, and if the positional ``parameters`` are annotated as what they will not get."""
     called = name_of(fn)
-    if _named(parameters[0].annotation) in _CONTEXTS:
-        raise ConfigError(f"{called}: the event comes first; write def {called.rpartition('.')[2]}(event, ctx)")
+    if parameters and _named(parameters[0].annotation) in _CONTEXTS:
+        raise ConfigError(f"{called}: the {first} comes first; write def {called.rpartition('.')[2]}({first}, ctx)")
     context = _name_context(parameters)
     if _CONTEXTS.get(context, batch) != batch:
         needed = context.replace("Batch", "") if not batch else context.replace("Context", "BatchContext")
@@ -164,19 +177,22 @@ class HandlerDecorator(Generic[E]):
         def __call__(self, fn: Callable[[E], R], /) -> Callable[[E], R]: ...
 
     def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
-        parameters = [
-            p for p in inspect.signature(fn).parameters.values() if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)
-        ]
-        required = [p for p in parameters if p.default is p.empty]
+        every = inspect.signature(fn).parameters.values()
+        parameters = [p for p in every if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+        # A decorator may supply keyword arguments, as a dependency injector does.
+        required = [p for p in (parameters if hasattr(fn, "__wrapped__") else every) if is_required(p)]
         called = name_of(fn)
-        if not 1 <= len(parameters) or len(required) > 2:
-            event = "events" if self._batch else "event"
-            raise ConfigError(f"{called}: a handler takes ({event}) or ({event}, ctx)")
-        refuse_uncallable(fn, parameters, batch=self._batch)
+        is_job = self._event is JobRun
+        first = "run" if is_job else "events" if self._batch else "event"
+        if not (parameters or (is_job and not every)) or any(p not in parameters[:2] for p in required):
+            takes = "a job takes ()," if is_job else "a handler takes"
+            raise ConfigError(f"{called}: {takes} ({first}) or ({first}, ctx)")
+        refuse_uncallable(fn, parameters, batch=self._batch, first="run" if is_job else "event")
         handler = Handler(
             event=describe(self._event),
             function=fn,
             is_async=is_async_handler(fn, parameters),
+            takes_event=bool(parameters),
             takes_context=len(parameters) > 1,
             effects=self._effects,
             batch=self._batch,
@@ -184,7 +200,7 @@ class HandlerDecorator(Generic[E]):
             limits=self._limits,
         )
         if self._effects and not handler.takes_context:
-            raise ConfigError(f"{called}: effects=True needs (event, ctx): it calls ctx.begin() itself")
+            raise ConfigError(f"{called}: effects=True needs ({first}, ctx): it calls ctx.begin() itself")
         self._consumer._register(handler)
         return fn
 
@@ -198,4 +214,18 @@ class BatchHandlerDecorator(HandlerDecorator[E]):
         def __call__(self, fn: Callable[[list[E], B], R], /) -> Callable[[list[E], B], R]: ...
         @overload
         def __call__(self, fn: Callable[[list[E]], R], /) -> Callable[[list[E]], R]: ...
+        def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]: ...
+
+
+class JobDecorator(HandlerDecorator[JobRun]):
+    """The decorator that ``service.job(...)`` returns."""
+
+    if TYPE_CHECKING:
+
+        @overload
+        def __call__(self, fn: Callable[[JobRun, C], R], /) -> Callable[[JobRun, C], R]: ...
+        @overload
+        def __call__(self, fn: Callable[[JobRun], R], /) -> Callable[[JobRun], R]: ...
+        @overload
+        def __call__(self, fn: Callable[[], R], /) -> Callable[[], R]: ...
         def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]: ...

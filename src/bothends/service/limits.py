@@ -7,6 +7,7 @@ from typing import Protocol
 
 from bothends.core.limits import Bounds, Limit
 from bothends.core.retry import Retry
+from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
 from bothends.events import has_attribute
 from bothends.service.handlers import Handler
@@ -62,6 +63,8 @@ def check_limits_of_handler(consumer: Limited, handler: Handler) -> None:
         where = f"consumer {consumer.name}, limit {limit.name}"
         if consumer.at_most_once:
             raise ConfigError(f"{where}: with at_most_once a stop would lose the messages that wait; remove one of the two")
+        if callable(limit.by):
+            check_function(f"{where}: by=", limit.by, "event")
         if isinstance(limit.by, str) and not has_attribute(handler.event, limit.by):
             raise ConfigError(
                 f"{where}: by={limit.by!r} is no attribute of {handler.event.cls.__qualname__}; correct it, or give the limit "

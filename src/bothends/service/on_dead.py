@@ -9,7 +9,7 @@ from typing import Protocol, TypeVar
 
 from bothends.errors import ConfigError
 from bothends.events import describe
-from bothends.service.handlers import Handler, is_async_handler, name_of, refuse_uncallable
+from bothends.service.handlers import Handler, is_async_handler, is_required, name_of, refuse_uncallable
 
 __all__ = ["HandlerFailure", "build_on_dead_decorator", "count_arguments"]
 
@@ -52,7 +52,7 @@ def build_on_dead_decorator(consumer: _Declares, event: object) -> Callable[[F],
         handler = _find_handler(consumer, event)
         called = name_of(function)
         parameters = _list_positional_parameters(function)
-        required = [one for one in inspect.signature(function).parameters.values() if _is_required(one)]
+        required = [one for one in inspect.signature(function).parameters.values() if is_required(one)]
         if not parameters or any(one not in parameters[:_ARGUMENTS_MAX] for one in required):
             raise ConfigError(f"{called}: an on_dead function takes (event), (event, ctx) or (event, ctx, failure)")
         refuse_uncallable(function, parameters, batch=False)
@@ -96,7 +96,3 @@ def _find_handler(consumer: _Declares, event: type) -> Handler:
 def _list_positional_parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
     parameters = inspect.signature(function).parameters.values()
     return [one for one in parameters if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
-
-
-def _is_required(parameter: inspect.Parameter) -> bool:
-    return parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)

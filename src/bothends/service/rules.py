@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
-from typing import Literal, Protocol, SupportsIndex
+from typing import Any, Literal, Protocol, SupportsIndex
 
+from bothends.core.retry import Retry
+from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
 from bothends.events import is_topic, queue_of
 from bothends.foreign import ForeignJson
 from bothends.service.handlers import Handler
 
-__all__ = ["GAP_PATIENCE_MAX", "check_command", "check_keep", "check_queues", "check_ranges", "check_sequence", "whole"]
+__all__ = [
+    "check_functions",
+    "check_retry",
+    "names_of",
+    "GAP_PATIENCE_MAX",
+    "check_command",
+    "check_keep",
+    "check_queues",
+    "check_ranges",
+    "check_sequence",
+    "whole",
+]
 
 GAP_PATIENCE_MAX = timedelta(days=7)
 
@@ -76,6 +89,29 @@ def whole(consumer: str, option: str, value: object) -> int:
     if isinstance(value, SupportsIndex) or (isinstance(value, float) and value.is_integer()):
         return int(value)
     raise ConfigError(f"consumer {consumer}: {option}={value!r} is no whole number; give an int")
+
+
+def names_of(given: str | Iterable[str]) -> tuple[str, ...]:
+    """Takes a single name for a list of one, and not for a list of letters."""
+    return (given,) if isinstance(given, str) else tuple(given)
+
+
+def check_retry(option: str, given: object) -> None:
+    if not isinstance(given, Retry):
+        raise ConfigError(f"{option}={given!r} is not a retry policy; write Retry(attempts=5), with your own number")
+
+
+def check_functions(middleware: Iterable[Callable[..., Any]], **factories: object) -> tuple[Callable[..., Any], ...]:
+    """Returns a service's middleware. Raises ConfigError if it or one of the ``factories`` could not be called."""
+    for name, factory in factories.items():
+        if factory is not None and not callable(factory):
+            raise ConfigError(f"{name} {factory!r:.80} is not a function; pass the function, not the result of calling it")
+    if callable(middleware):
+        raise ConfigError("middleware= takes a list of functions; write middleware=[function]")
+    functions = tuple(middleware)
+    for function in functions:
+        check_function("the middleware", function, "event", "ctx", "call_next", may_be_async=True)
+    return functions
 
 
 def check_ranges(consumer: Declared) -> None:

@@ -15,6 +15,7 @@ from bothends.errors import ConfigError
 from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.commands import Commands
 from bothends.service import Service, check_receivers
+from bothends.service.lifespans import call_lifespan
 from bothends.telemetry import logs
 from bothends.testing.callers import RefusingCaller, asking_through
 from bothends.testing.clients import watched
@@ -178,7 +179,7 @@ class Stage:
             importlib.import_module(module)
         for service in self.services:
             if service.lifespan is not None and service.name not in self._resources:
-                lifespan = service.lifespan()
+                lifespan = call_lifespan(service.lifespan)
                 yield service.name, lifespan
                 self._lifespans.append(lifespan)  # the caller has entered it by now
 

@@ -34,7 +34,9 @@ def wrap_in_middleware(config: ConsumerConfig, handler: Handler) -> Callable[[An
     returns coroutines."""
     function = handler.function
     is_async = config.consumer.is_async
-    call: Callable[[Any, Any], Any] = function if handler.takes_context else (lambda event, ctx: function(event))
+    call: Callable[[Any, Any], Any] = function
+    if not handler.takes_context:
+        call = (lambda event, ctx: function(event)) if handler.takes_event else (lambda event, ctx: function())
     call = _make_asynchronous(call) if is_async else _make_synchronous(call)
     for middleware in () if config.consumer.is_bare or handler.skips_run else reversed(config.consumer.service.middleware):
         call = (_apply_async_middleware if is_async else _apply_middleware)(middleware, call)

@@ -187,7 +187,9 @@ def note_unanswered_commit(config: ConsumerConfig, runs: Iterable[Sequence[Deliv
 
 
 def _find_function(config: ConsumerConfig, delivery: Delivery) -> Handler | None:
-    return None if delivery.message is None else config.consumer.on_dead_handlers.get(delivery.message.type)
+    if delivery.message is None or (delivery.handler is not None and delivery.handler.skips_on_dead):
+        return None
+    return config.consumer.on_dead_handlers.get(delivery.message.type)
 
 
 def _describe_stage(delivery: Delivery) -> str:

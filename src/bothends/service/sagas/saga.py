@@ -33,6 +33,8 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None, a
         raise ConfigError(f"saga {name}: {replies!r} cannot take its answers; give replies= a topic that ends with '.replies'")
     if not isinstance(key, str) and not callable(key):
         raise ConfigError(f"saga {name}: key={key!r} finds no instance; give the name of an attribute, or a function")
+    if callable(key):
+        _check_function(key, "event")
     if accepts is not None:
         _check_function(accepts, "event")
     if not isinstance(state, type) or not is_event_like(state):
@@ -121,6 +123,8 @@ class Saga(Generic[S]):
         """Gives ``bothends check`` the function ``answers``, which lists what the receiver can say to an object of the class
         ``command``. Each declared answer that it leaves out is made from the command's fields."""
         describe(command)
+        if not inspect.isgeneratorfunction(answers):
+            _check_function(answers, "command")
         self.definition.sample_answers[command] = answers
 
     def invariant(self, function: P) -> P:
@@ -180,5 +184,7 @@ def _check_function(function: Callable[..., object], *parameters: str) -> None:
         raise ConfigError(f"{name_of(function)} belongs to a saga, which does no I/O; {advice}")
     try:
         inspect.signature(function).bind(*parameters)
+    except ValueError:  # a built-in without a signature, such as operator.attrgetter
+        return
     except TypeError as error:
         raise ConfigError(f"{name_of(function)} cannot be called ({error}); {advice}") from None
