@@ -6,15 +6,20 @@ from contextlib import closing
 import pytest
 
 from tests.django.project import Project
-from tests.django.task_projects import BACKEND, write_tasks
+from tests.django.task_projects import BACKEND, backend_with, write_tasks
 
 SETTINGS = f"""
 from bothends import Retry
 INSTALLED_APPS += ["billing", "broken", "exits"]
-LOGGING = {{"version": 1}}
+LOGGING = {{
+    "version": 1,
+    "handlers": {{"file": {{"class": "logging.FileHandler", "filename": "shop.log"}}}},
+    "root": {{"handlers": ["file"], "level": "WARNING"}},
+}}
 ROOT_URLCONF = "urls"
 BOTHENDS["OPTIONS"] = {{"redact": ["email"], "include": ["shop.included"]}}
 TASKS = {{"default": {{"BACKEND": {BACKEND!r}, "OPTIONS": {{"concurrency": 1, "retry": Retry(attempts=1)}}}}}}
+TASKS["default"]["OPTIONS"]["tasks"] = {{"shop.tasks.greet": {{"on_dead": "shop.tasks.give_up"}}}}
 """
 TASKS = """
 from django.db import IntegrityError
@@ -27,6 +32,10 @@ def note(name):
 def greet(context, name, email, *others):
     Effect.objects.create(name="never")
     raise ValueError(f"{name} has no mailbox {email}")
+
+def give_up(task_result):
+    cause = task_result.errors[-1].exception_class.__name__
+    note.enqueue(f"{task_result.task.name}({task_result.args[0]}) is {task_result.status} by {cause}")
 
 @task
 def swallows():
@@ -86,6 +95,7 @@ def worked(tmp_path_factory):
         project.python(ENQUEUE)
         project.start("bothends", "run", BOTHENDS_PARTITIONS="1")
         project.until(lambda: "late" in effects(project) or "shop.late" in str(errors(project)))
+        project.until(lambda: " is " in str(effects(project)) or "on_dead_failed" in project.log())
     return project
 
 
@@ -130,6 +140,38 @@ def test_an_app_whose_tasks_cannot_be_imported_fails_only_its_own(worked):
 
 def test_dead_letters_are_logged(worked):
     assert '"event":"message_dead"' in worked.log()
+    own = (worked.folder / "shop.log").read_text()
+    assert own.count("message_dead ") == worked.log().count('"event":"message_dead"')
+    assert "ada@" not in own
+
+
+def test_on_dead_is_called_for_the_tasks_that_have_it(worked):
+    assert [name for name in effects(worked) if " is " in name] == ["greet(Ada) is FAILED by ValueError"]
+    histories = [json.loads(history) for (history,) in worked.sql("select history from bothends_dead_letters order by id")]
+    assert [history[-1].get("on_dead") for history in histories[:2]] == [{"state": "done"}, None]
+
+
+def test_a_worker_runs_the_tasks_of_the_release_that_it_started_with(on_sqlite):
+    on_sqlite.settings(backend_with("{}") + "\nimport logging; logging.basicConfig(filename='shop.log')")
+    release = "@task\ndef note(): Effect.objects.create(name={!r})"
+    write_tasks(on_sqlite, release.format("old"))
+    on_sqlite.migrate()
+    on_sqlite.start("bothends", "run")
+    on_sqlite.until(lambda: '"event":"ready","role":"work"' in on_sqlite.log())
+    write_tasks(on_sqlite, release.format("newer"))
+    on_sqlite.python("from shop.tasks import note; note.enqueue()")
+    on_sqlite.until(lambda: effects(on_sqlite))
+    assert effects(on_sqlite) == ["old"]
+    assert "ready" in (on_sqlite.folder / "shop.log").read_text()
+
+
+def test_a_worker_does_not_start_with_an_on_dead_that_cannot_be_called(on_sqlite):
+    on_sqlite.settings(backend_with("{'on_dead': 'shop.tasks.give_up'}"))
+    write_tasks(on_sqlite, "def give_up(self, exc, task_id): ...")
+    on_sqlite.migrate()
+    on_sqlite.start("bothends", "work")
+    on_sqlite.until(lambda: '"event":"cannot_start"' in on_sqlite.log())
+    assert "(task_result)" in on_sqlite.log()
 
 
 def test_an_argument_is_redacted_by_the_name_of_its_parameter(worked):

@@ -9,6 +9,7 @@ from typing import Any
 
 from asgiref.sync import iscoroutinefunction
 from django.conf import settings
+from django.db import connections
 from django.utils import timezone
 
 from bothends.contexts import Context
@@ -18,6 +19,7 @@ from bothends.django.conf import configured, project_service
 from bothends.django.task_calls import SentCall, TaskCall, arg_names, extras_of, plain
 from bothends.django.task_interface import BaseTaskBackend, Task, TaskResult, signals
 from bothends.django.task_limits import read_argument
+from bothends.django.task_on_dead import call_on_dead
 from bothends.django.task_options import BackendOptions, TaskOptions
 from bothends.django.task_runs import TaskRun, find_cancelled
 from bothends.errors import ConfigError, InvalidEvent
@@ -53,6 +55,7 @@ class Backend(BaseTaskBackend):
         if not self.queues or isinstance(getattr(settings, "TASKS", {})[self.alias].get("QUEUES"), str):
             raise ConfigError(f"{where}: workers must know each queue; list them, as in 'QUEUES': ['default', 'mail']")
         options = self._options
+        preload = cache(self._preload)
         for queue in sorted(self.queues):
             if f"tasks.{queue}" in service.consumers:
                 raise ConfigError(f"{where}: another backend has the queue {queue!r} already; give each its own 'QUEUES'")
@@ -69,6 +72,9 @@ class Backend(BaseTaskBackend):
             task_bands.declare_bands(consumer, queue, options.priorities)
             consumer.handle(TaskCall)(self._handler(queue))
             self._refine(consumer)
+            consumer.preload = preload
+            if any(one.on_dead is not None for one in options.every()):
+                consumer.on_dead(TaskCall)(self._on_dead(queue))
 
     def enqueue(self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
         """Adds the call to the open transaction, or commits it at once if there is none.
@@ -150,6 +156,22 @@ class Backend(BaseTaskBackend):
 
         return run_task
 
+    def _on_dead(self, queue: str) -> Callable[[TaskCall], object]:
+        def on_dead_task(call: TaskCall) -> object:
+            function = self._options.of(call.task).on_dead_function()
+            assert function is not None  # the handlers of other tasks have skips_on_dead
+            return call_on_dead(function, call, backend=self.alias, queue=queue)
+
+        return on_dead_task
+
+    def _preload(self) -> None:
+        try:
+            task_modules.import_all()
+            for options in self._options.every():
+                options.on_dead_function()
+        finally:
+            connections.close_all()  # an import may have run a query
+
     def _refine(self, consumer: Consumer) -> None:
         """Gives each call a handler with the options of its task."""
         [(type_, declared)] = consumer.handlers.items()
@@ -157,7 +179,7 @@ class Backend(BaseTaskBackend):
 
         @cache
         def handler(options: TaskOptions, is_async: bool) -> Handler:
-            limited = replace(common, limits=options.limit, read_value=read_argument)
+            limited = replace(common, limits=options.limit, read_value=read_argument, skips_on_dead=options.on_dead is None)
             return replace(limited, effects=is_async or not options.atomic, retry=options.retry, timeout_s=options.timeout_s)
 
         def refine(call: TaskCall, message: Message) -> Handler:

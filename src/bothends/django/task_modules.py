@@ -1,7 +1,7 @@
 """Finds the task that a message names. A message never chooses what is imported, beyond an app's ``tasks``.
 
-Nothing is imported before a call needs it: many a ``tasks.py`` is written for another library, and may print, exit or patch
-threads.
+Workers import all task modules at their start. Other processes import none before they need a task: many a ``tasks.py`` is
+written for another library, and may print, exit or patch threads.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from django.utils.module_loading import module_has_submodule
 from bothends.errors import Transient
 from bothends.telemetry import logs
 
-__all__ = ["declared", "loaded"]
+__all__ = ["declared", "import_all", "loaded"]
 
 T = TypeVar("T")
 _NOT_LOADED = (
@@ -40,7 +40,7 @@ def declared(path: str, kind: type[T]) -> T:
     if app is not None and module_has_submodule(app.module, "tasks"):
         import_module(f"{app.name}.tasks")
     if (module := path.rpartition(".")[0]) and module not in sys.modules:
-        _import_until(module)
+        import_all(until=module)
     if sys.modules.get(module) is not None:
         import_module(module)  # waits if another thread is in the middle of it
     found = loaded(path, kind)
@@ -53,8 +53,8 @@ def declared(path: str, kind: type[T]) -> T:
     return found
 
 
-def _import_until(wanted: str) -> None:
-    """Imports the ``tasks`` of each app and then the URLconf, as other runs may do, until one has imported ``wanted``."""
+def import_all(*, until: str | None = None) -> None:
+    """Imports the ``tasks`` of each app and then the URLconf, or stops once one of them has imported the module ``until``."""
     modules = [f"{app.name}.tasks" for app in apps.get_app_configs() if module_has_submodule(app.module, "tasks")]
     urls = getattr(settings, "ROOT_URLCONF", None)
     for module in [*modules, urls] if isinstance(urls, str) else modules:
@@ -62,5 +62,5 @@ def _import_until(wanted: str) -> None:
             import_module(module)
         except (Exception, SystemExit) as error:
             _log.warning("tasks_not_imported", imported=module, error=error, effect="tasks that only it imports are not found")
-        if wanted in sys.modules:
+        if until in sys.modules:
             return

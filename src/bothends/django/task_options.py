@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pkgutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from datetime import timedelta
-from typing import Any
+from typing import Any, cast
 
 from bothends.core.limits import Limit, limits_of
 from bothends.core.retry import Retry
+from bothends.core.signatures import check_function
 from bothends.django.task_interface import Task
 from bothends.django.task_limits import find_unknown_parameters
 from bothends.errors import ConfigError
@@ -26,6 +27,7 @@ _OF_TASKS: dict[str, tuple[type, ...]] = {
     "ignore": (tuple, list),
     "unique": (bool,),
     "limit": (tuple, list, Limit),
+    "on_dead": (object,),
 }
 _OF_BACKENDS: dict[str, tuple[type, ...]] = _OF_TASKS | {
     "results": (bool,),
@@ -50,6 +52,17 @@ class TaskOptions:
     """Errors that are no failure. Settings cannot import a model, so a class may be given by its path."""
     unique: bool = False
     limit: tuple[Limit, ...] = ()
+    on_dead: Callable[[Any], object] | str | None = None
+    """The function to call when the task has failed for good, or its path."""
+
+    def on_dead_function(self) -> Callable[[Any], object] | None:
+        """Imports the function of ``on_dead``. Raises ConfigError."""
+        function: Any = _imported("on_dead", self.on_dead)
+        if isinstance(function, Task):
+            raise ConfigError(f"'on_dead' names the task {function.module_path}; name a plain function, which may enqueue it")
+        if function is not None:
+            check_function("the 'on_dead' function", function, "task_result")
+        return cast("Callable[[Any], object] | None", function)
 
     def ignored(self) -> tuple[type[Exception], ...]:
         """Imports the classes of ``ignore``. Raises ConfigError."""
@@ -114,6 +127,11 @@ class BackendOptions:
                 _error_class(given)
             except ConfigError as error:
                 yield f"{self.where}: {error}"
+        for options in {id(one.on_dead): one for one in self.every()}.values():
+            try:
+                options.on_dead_function()
+            except ConfigError as error:
+                yield f"{self.where}: {error}"
 
 
 def _merged(*layers: Mapping[str, Any]) -> TaskOptions:
@@ -136,11 +154,15 @@ def _check(where: str, given: object, known: Mapping[str, tuple[type, ...]]) -> 
             _error_class(one, f"{where}: ")
 
 
-def _error_class(given: object, where: str = "") -> type[Exception]:
+def _imported(option: str, given: object) -> object:
     try:
-        found = pkgutil.resolve_name(given) if isinstance(given, str) else given
+        return pkgutil.resolve_name(given) if isinstance(given, str) else given
     except Exception as error:
-        raise ConfigError(f"'ignore' names {given!r}, which cannot be imported: {error}") from error
+        raise ConfigError(f"{option!r} names {given!r}, which cannot be imported: {error}") from error
+
+
+def _error_class(given: object, where: str = "") -> type[Exception]:
+    found = _imported("ignore", given)
     if not (isinstance(found, type) and issubclass(found, Exception)):
         raise ConfigError(f"{where}'ignore' has {given!r}, which is no class of exceptions; give a class or its path")
     return found

@@ -33,6 +33,7 @@ __all__ = [
     "aware",
     "callers_transaction",
     "cancel",
+    "errors_of",
     "joined",
     "in_order",
     "now_text",
@@ -160,10 +161,7 @@ def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> 
     enqueued_at, started_at, attempted_at, finished_at = in_order(
         call["enqueued_at"], began[0], began[-1], progress.finished_at
     )
-    errors = [
-        TaskError(exception_class_path=one.get("class", "builtins.Exception"), traceback=one.get("traceback") or one["error"])
-        for one in failed
-    ]
+    errors = errors_of(failed)
     task = replace(task, priority=call["priority"], run_after=_time_of(call["run_after"]))
     result = replace(
         ready(task, row.id, call["args"], call["kwargs"]),
@@ -177,6 +175,14 @@ def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> 
     )
     object.__setattr__(result, "_return_value", progress.value)  # as Django's backends do: the class has no other way
     return result
+
+
+def errors_of(runs: Sequence[Mapping[str, Any]]) -> list[TaskError]:
+    """Returns the errors of the failed runs in a history."""
+    return [
+        TaskError(exception_class_path=one.get("class", "builtins.Exception"), traceback=one.get("traceback") or one["error"])
+        for one in runs
+    ]
 
 
 def worker_id(process: str) -> str:

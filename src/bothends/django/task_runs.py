@@ -65,8 +65,9 @@ class TaskRun:
         self._run = {"worker": worker_id(this_process(has_server=False)), "began": now_text()}
 
     def carry_out(self, call: TaskCall, *, backend: str, queue: str) -> None:
-        if self._extras.has_result:
+        if self._extras.has_result or self._options.on_dead is not None:
             self._delivery.about_run = self._run
+        if self._extras.has_result:
             is_marked = self._orm.in_worker
             if not self._orm.own(self._scope, lambda admin: tasks.begin(admin, *self._delivery.name, is_marked=is_marked)):
                 skip_run(self._delivery, _NOT_RUN)
