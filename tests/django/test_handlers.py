@@ -210,3 +210,42 @@ def test_without_the_app_a_write_through_django_is_warned_of(tmp_path):
         said = project.call("own.py")
     assert said.count("RuntimeWarning") == 1, said
     assert "own.py:16: RuntimeWarning: a handler writes through Django's own connection" in said
+
+
+def test_a_failed_run_repeats_its_neighbour_only_if_it_has_used_the_transaction(on_sqlite):
+    on_sqlite.write(
+        "shop/tests.py",
+        """
+        from django.db import transaction
+        from django.test import TransactionTestCase
+        from bothends import Permanent
+        from bothends.django import outbox, service
+        from bothends.django.testing import Harness
+        from shop.events import OrderPlaced
+        from shop.models import Effect
+
+        RUNS = []
+
+        @service.consumer("mail").handle(OrderPlaced)
+        def mail(placed):
+            RUNS.append(placed.order)
+            if placed.order == "writes":
+                Effect.objects.create(name="never")
+            if placed.order == "on_commit":
+                transaction.on_commit(lambda: RUNS.append("never"))
+            if placed.order != "good":
+                raise Permanent(placed.order)
+
+        class Cases(TransactionTestCase):
+            def test_runs(self):
+                for name, runs in {"only fails": 1, "writes": 2, "on_commit": 2}.items():
+                    RUNS.clear()
+                    with Harness() as harness:
+                        with transaction.atomic():
+                            outbox.add_many([(OrderPlaced(one), {"key": "same"}) for one in ("good", name)])
+                        harness.settle()
+                    self.assertEqual(RUNS, ["good", name] * runs)
+                self.assertFalse(Effect.objects.exists())
+        """,
+    )
+    assert "Ran 1 test" in on_sqlite.manage("test")

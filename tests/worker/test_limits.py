@@ -86,6 +86,7 @@ def test_a_batch_that_is_rolled_back_takes_new_slots(desk):
 
     def handler(event, ctx):
         calls.append(ctx.message.id)
+        desk.note(ctx)
         if ctx.message.id == "b":
             raise ValueError
 

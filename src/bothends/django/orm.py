@@ -235,6 +235,8 @@ class DjangoOrm(Orm):
                     _write_postponed()
                     on_commit = [callback for _, callback, _ in connection.run_on_commit]
                 finally:
+                    if connection.run_on_commit:
+                        cast("HandlerScope", RUNNING.get()).has_used_transaction = True
                     forget_session(connection)
                     self._keep(on_commit, _ALWAYS.get())
                     self._clean.restore()

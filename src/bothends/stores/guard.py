@@ -116,6 +116,8 @@ class Guard:
     """The statements that ``noting_setup`` has found."""
 
     # What handlers have done
+    statement_count = 0
+    """Statements that anybody has tried to send on this connection."""
     tried_commit_or_close = False
     """A handler has tried to commit this transaction, or to close the connection."""
     rolled_back = False
@@ -271,6 +273,7 @@ class Guard:
     def admit(self) -> None:
         """Checks whether a statement is allowed. Must be called before each one. Raises EffectNotAllowed if no
         transaction is open for it, and StoreUnavailable if the work has gone to another thread."""
+        self.statement_count += 1
         self.check_caller()
         if self.revoked is not None and self.revoked():
             raise StoreUnavailable("the connection was given up")

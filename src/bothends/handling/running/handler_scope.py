@@ -66,6 +66,9 @@ class HandlerScope:
     """An error that fails the run even if the handler catches it: that of ``begin``, an outage, or an unknown outcome."""
     over = False
     """Set after the handler has returned, so that tasks it has left running cannot write in another message's transaction."""
+    has_used_transaction = False
+    """Whether the handler has taken its session or connection, or has left something for the commit. Statements that reach
+    the connection in another way are counted by its guard."""
     requests: RunRequests | None = None
     _replied = False
 
@@ -86,6 +89,7 @@ class HandlerScope:
 
     def own(self, steps: Steps[Any]) -> Any:
         """Runs statements of this package on the worker's connection: in the run's transaction, or alone before it."""
+        self.has_used_transaction = True
         return self.runner.ask(steps, cast("Executor", self._attached.connection))
 
     def _require_handler_running(self, what: str) -> None:
@@ -102,10 +106,12 @@ class HandlerScope:
 
     def session(self) -> object:
         self._require_handler_running("session")
+        self.has_used_transaction = True
         return self._attached.orm.session()
 
     def connection(self) -> object:
         self._require_handler_running("connection")
+        self.has_used_transaction = True
         return self._attached.connection.driver
 
     def begin(self) -> Any:

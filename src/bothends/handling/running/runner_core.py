@@ -128,6 +128,7 @@ class RunnerCore(ConnectionOwner[K]):
             call = self._wrapped_handlers.get(id(handler)) or self._wrap_handler(handler)
         event, ctx = self._build_handler_arguments(deliveries, scope, batch=handler.batch)
         run = orm.around(partial(call, event, ctx), ctx)
+        used_before = guard.statement_count, len(guard.emitted)
         RUNNING.set(scope)
         ASKING.set(scope.requests)
         try:
@@ -150,9 +151,10 @@ class RunnerCore(ConnectionOwner[K]):
             if guard.changed_settings or guard.is_dropped_by_wrapper():
                 return (yield from self._clean_up_after_handler(attached, scope, error))
             guard.end_run()
-            return _build_handler_result(
-                attached, _choose_run_error(error, guard), begun=True
-            )  # the same, without a generator for each message
+            facts = _build_handler_result(attached, _choose_run_error(error, guard), begun=True)
+            if error is not None and not scope.has_used_transaction and facts.may_be_committed():
+                facts.needs_no_rollback = used_before == (guard.statement_count, len(guard.emitted))
+            return facts
         assert isinstance(scope, EffectsScope)
         if self.attached is not None:
             facts = yield from self._clean_up_after_handler(self.attached, scope, error)

@@ -4,8 +4,9 @@
 
 The whole batch runs in one transaction without savepoints. When a handler fails, the transaction is rolled back. The messages
 before the failed one are run again and committed; then it runs alone. Only a run that fails as the first of its transaction is
-charged, so no message pays for what another one did. A batch handler gets several messages in one call. If that fails, each
-runs in a call of its own, which shows the one to blame.
+charged, so no message pays for what another one did. If the failed run has not used the transaction at all, it is charged at
+once, and the runs before it are committed without being repeated. A batch handler gets several messages in one call. If that
+fails, each runs in a call of its own, which shows the one to blame.
 """
 
 from __future__ import annotations
@@ -141,8 +142,8 @@ class Batch(HandlerTransaction):
         fresh: set[tuple[str, str]],
         writes: PendingWrites,
     ) -> Commands[None]:
-        """Ends a transaction that has used up its time. The messages in ``left``, and those after them, go back to the
-        thread. Their inbox rows must be deleted before COMMIT, since they would say that the messages are done."""
+        """Ends a transaction early. The messages in ``left``, and those after them, go to the next transaction, or back to the
+        thread if time is up. Their inbox rows must be deleted before COMMIT, since they would mark the messages as done."""
         writes.given_back = _select_to_give_back(part, left, dict(writes.outcomes))
         gone = set(map(id, writes.given_back))
         writes.outcomes = [row for row in writes.outcomes if id(row[0]) not in gone]
@@ -152,7 +153,7 @@ class Batch(HandlerTransaction):
         names = [name for name, owner in _find_inbox_row_owners(part).items() if name in fresh and id(owner) in gone]
         if names and self.config.consumer.inbox:
             yield from self.inbox.take_out(self.config.number, sorted(names))
-        self._is_out_of_time = True
+        self._is_out_of_time = self.calls.late_failure is None
 
     def _begin_and_deduplicate(
         self,

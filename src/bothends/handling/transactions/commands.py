@@ -147,12 +147,17 @@ class HandlerResult(Struct):
     """Whether ``error`` is the worker's own, which a call of ``ctx`` has met."""
     waited_s: float = 0.0
     """The part of the run in which it has waited for connections."""
+    needs_no_rollback: bool = False
+    """Whether the run has failed without reading or changing anything in the transaction, which is still in order."""
 
     def is_good(self) -> bool:
         """Returns whether nothing at all went wrong, and the transaction is open."""
+        return self.error is None and self.may_be_committed()
+
+    def may_be_committed(self) -> bool:
+        """Returns whether the transaction is open, and nothing has happened that forbids its commit."""
         return (
-            self.error is None
-            and self.transaction is TransactionIs.OPEN
+            self.transaction is TransactionIs.OPEN
             and self.contended is None
             and self.usable
             and not (self.ended_by_handler or self.rolled_back)

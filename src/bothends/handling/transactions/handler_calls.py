@@ -59,6 +59,8 @@ class HandlerCalls:
         """Set while the current transaction stores a dead letter whose type has an ``on_dead`` function."""
         self.succeeded_count = 0
         """Number of messages that have run without an error in the open transaction."""
+        self.late_failure: HandlerFailed | None = None
+        """A failed call that has ended the open transaction early. It is judged once the runs before it are committed."""
         self.pipelined: list[Delivery] = []
         """The messages of the open transaction whose writes may not have been sent yet."""
         self.disconnected_while_cancelling = False
@@ -72,6 +74,7 @@ class HandlerCalls:
     def reset(self, part: Sequence[Delivery]) -> None:
         """Forgets the last transaction, since one with these messages is about to begin."""
         self.succeeded_count = 0
+        self.late_failure = None
         self._has_several_messages = len(part) > 1
         self.pipelined = []
         self._read_silence = self._config.watch()
@@ -85,8 +88,8 @@ class HandlerCalls:
         record_success: Callable[[Sequence[Delivery], W], None],
         passage: Passage | None,
     ) -> Commands[list[Delivery]]:
-        """Calls the handlers of these messages. Returns those for which the transaction had no time left, or that may no
-        longer begin. Raises TooLate if the gates let none begin."""
+        """Calls the handlers of these messages. Returns those that are left for another transaction: time is up, they may no
+        longer begin, or the first of them is a ``late_failure``. Raises TooLate if the gates let none begin."""
         if self.on_dead is not None:
             yield from self._call_on_dead(self.on_dead, writes)
         batch_sizer = self._config.batch_sizer
@@ -105,9 +108,11 @@ class HandlerCalls:
                 yield from self._send_pipeline()
             try:
                 called = yield from self.call(group)
-            except NotBegun:
-                if not ran:
+            except (NotBegun, HandlerFailed) as ending:
+                if not ran or (isinstance(ending, HandlerFailed) and not ending.needs_no_rollback):
                     raise
+                if isinstance(ending, HandlerFailed):
+                    self.late_failure = ending
                 del self.pipelined[-len(group) :]
                 break
             writes.rows_added = called.rows_added
@@ -220,6 +225,8 @@ class HandlerCalls:
         lost = found.__cause__ if isinstance(found, ExtraConnectionFailed) else None
         if lost is not None and not self._config.excuses.excuse_lost_connection(deliveries[0].name):
             raise HandlerFailed(lost, deliveries)
+        if isinstance(found, HandlerFailed):
+            found.needs_no_rollback = run.needs_no_rollback
         if found is not None:
             raise found
 

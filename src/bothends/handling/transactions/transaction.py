@@ -161,11 +161,13 @@ class HandlerTransaction(ABC):
         suspect = self._suspect = self.config.suspects.get(head.name) if head.waiting is None else None
         self.calls.reset(part)
         self._counted_steps = set()
+        late_failure = None
         try:
             yield from self._prepare_runs(part, suspect)
             yield from self._handle_if_confirmed(part)
             self.discarded_runs.committed()
             self.blame.note_commit(head)
+            late_failure = self.calls.late_failure
         except TooLate:
             yield Control.ROLLBACK
         except HandlerFailed as failed:
@@ -196,6 +198,16 @@ class HandlerTransaction(ABC):
         finally:
             if suspect is not None:
                 self.config.suspects.leave(head.name)
+        yield from self._finish_transaction(part, suspect)
+        if late_failure is not None:
+            self.calls.succeeded_count = 0  # it has seen none of their writes
+            yield from self.blame.handle_failed_call(late_failure.deliveries, late_failure.error)
+            self.discarded_runs.runs.append(late_failure.deliveries)
+            self.discarded_runs.rolled_back("a handler of its transaction has failed")
+
+    def _finish_transaction(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
+        """Updates what was noted for a transaction's runs, now that it has ended."""
+        head = part[0]
         if suspect is not None:
             yield Control.SHARED
             if head.outcome is not None:

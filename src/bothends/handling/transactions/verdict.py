@@ -85,6 +85,9 @@ class NotCommitted(Exception):
 class HandlerFailed(NotCommitted):
     """A handler's call with ``deliveries`` failed."""
 
+    needs_no_rollback = False
+    """Whether the call has not used the transaction. The runs before it cannot have made it fail, and may be committed."""
+
 
 class Contended(NotCommitted):
     """The transaction lost against another one. It must run again, and no failed run is counted."""
@@ -116,7 +119,7 @@ def verdict(
         error = own
     elif isinstance(error, StoreUnavailable) and (run.stopped or not run.usable):  # else it is about another connection
         return error
-    if pipelined and run.usable:
+    if pipelined and run.usable and not run.needs_no_rollback:
         if run.contended is not None:
             return Contended(run.contended)
         return PipelineFailed(error or PipelineGivenUp("a handler has ended or failed the transaction"))
