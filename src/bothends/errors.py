@@ -32,6 +32,7 @@ Exception
 from __future__ import annotations
 
 import enum
+import sys
 from collections.abc import Callable
 
 from bothends.deprecated.blame import WithOldBlames
@@ -119,7 +120,12 @@ class MissingExtra(BothendsError, ImportError):
     blame = Blame.DEPLOYMENT
 
     def __init__(self, what: str, extra: str) -> None:
-        super().__init__(f"{what} needs an optional package: pip install 'bothends[{extra}]'")
+        how = f"pip install 'bothends[{extra}]'"
+        if extra == "postgresql" and "t" in getattr(sys, "abiflags", ""):
+            how = (
+                "free-threaded Python has no psycopg-binary, so install the system's libpq, and pip install 'psycopg[pool]<3.4'"
+            )
+        super().__init__(f"{what} needs an optional package: {how}")
 
 
 class AddError(BothendsError):

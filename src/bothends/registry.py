@@ -12,6 +12,7 @@ from urllib.parse import quote, unquote
 from uuid import UUID
 
 from bothends.config.urls import address_of, parts_of
+from bothends.core.thread_context import empty_context
 from bothends.errors import RegistryError, Undecodable
 
 __all__ = ["Registry"]
@@ -81,7 +82,9 @@ class Registry:
                 if len(self._calls) >= _CACHED_MAX:
                     del self._calls[next(iter(self._calls))]
                 future = self._calls[key] = Future()
-                threading.Thread(target=_fulfil, args=(future, call), name="bothends-registry", daemon=True).start()
+                threading.Thread(
+                    target=_fulfil, args=(future, call), name="bothends-registry", daemon=True, **empty_context()
+                ).start()
         try:
             failed = future.exception(wait_s)
         except TimeoutError:

@@ -18,6 +18,7 @@ from bothends.admin.hooks import StatusHooks
 from bothends.admin.limit_findings import find_stuck_lines
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.app import App
+from bothends.core.thread_context import empty_context
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts, dead_letter_counts, saga_rows, start_markers
@@ -83,7 +84,7 @@ class DatabaseMetrics:
         """Reads again if that is due. Returns False if that takes too long, and the last reading is too old."""
         with self._lock:
             if self._reading is None or (not self._reading.is_alive() and self._clock() - self._read_at >= FRESH_S):
-                self._reading = threading.Thread(target=self._read, name="bothends-gauges", daemon=True)
+                self._reading = threading.Thread(target=self._read, name="bothends-gauges", daemon=True, **empty_context())
                 self._reading.start()
             reading = self._reading
         reading.join(WAIT_S)

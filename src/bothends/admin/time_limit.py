@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TypeVar
 
+from bothends.core.thread_context import empty_context
 from bothends.repairs.errors import TooSlow
 from bothends.stores.connection import Connection
 from bothends.stores.faults import fault_of
@@ -32,7 +33,7 @@ def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]
             except Exception as error:
                 failure = f" ({error})"
 
-    watcher = threading.Thread(target=watch, name="bothends-time-limit", daemon=True)
+    watcher = threading.Thread(target=watch, name="bothends-time-limit", daemon=True, **empty_context())
     watcher.start()
     try:
         return (yield from steps)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from bothends.asking.request import Request
 from bothends.config.resolving import need_database, resolve
+from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError, PayloadConflict, ReplyTimeout, StoreUnavailable, hint
 from bothends.stores import Store, open_store
 from bothends.stores.common.requests import ended_requests
@@ -100,7 +101,7 @@ class _Poller:
             if len(self._requests) >= IN_FLIGHT_MAX:
                 raise ConfigError(f"{IN_FLIGHT_MAX} requests wait in this process, and this one was not sent; ask less at once")
             if not self._running:
-                threading.Thread(target=self._run, name="bothends-ask", daemon=True).start()
+                threading.Thread(target=self._run, name="bothends-ask", daemon=True, **empty_context()).start()
             self._requests[request], self._running = None, True
         self._news.set()
         try:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, Generic, Protocol, TypeVar
 
+from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
 __all__ = ["ClientThreads"]
@@ -43,7 +44,9 @@ class ClientThreads(Generic[C]):
         """Calls ``call`` with a client. An error of connecting is the call's error, and the next call connects again."""
         future: Future[T] = Future()
         if self.free() and len(self._running) >= len(self._threads):
-            self._threads.append(threading.Thread(target=self._run, name=f"bothends-{self._name}", daemon=True))
+            self._threads.append(
+                threading.Thread(target=self._run, name=f"bothends-{self._name}", daemon=True, **empty_context())
+            )
             self._threads[-1].start()
         self._running.append(future)
         self._calls.put((call, future))

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.database_readers import ASK_AGAIN_S, Readers
+from bothends.core.thread_context import empty_context
 from bothends.errors import PublishError
 from bothends.stores.log_tables import LogTables, TopicEnds, TopicUnusable
 from bothends.telemetry import logs
@@ -70,7 +71,7 @@ class Listener:
         with self._lock:
             self._all.append(quiet := Quiet(self._lock))
             if not self._runs:
-                threading.Thread(target=self._run, name="bothends-listener", daemon=True).start()
+                threading.Thread(target=self._run, name="bothends-listener", daemon=True, **empty_context()).start()
                 self._runs = True
         return quiet
 

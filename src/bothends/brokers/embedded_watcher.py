@@ -13,6 +13,7 @@ from contextlib import closing, contextmanager
 from typing import Protocol
 
 from bothends.brokers.contract import Partition
+from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
 __all__ = ["Ends", "Watcher"]
@@ -47,7 +48,7 @@ class Watcher:
         """Sets ``news`` once one of the ``ends`` is another, until the block ends."""
         with self._lock:
             if not self._runs:
-                threading.Thread(target=self._run, name="bothends-watcher", daemon=True).start()
+                threading.Thread(target=self._run, name="bothends-watcher", daemon=True, **empty_context()).start()
                 self._runs = True
             self._resting[news], self._has_newcomer = ends, True
         try:

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from urllib.parse import unquote
 
 from bothends.config.urls import parts_of
+from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError
 
 __all__ = ["ANSWER_S", "PARAMETER", "NoPassword", "ask", "checked", "imported", "taken_from"]
@@ -70,7 +71,7 @@ def ask(name: str) -> str:
 
     if sum(thread.name == _THREAD for thread in threading.enumerate()) >= _CALLS_MAX:
         raise NoPassword(f"{PARAMETER}={name} has {_CALLS_MAX} calls that have not returned; give its requests a timeout")
-    thread = threading.Thread(target=call, name=_THREAD, daemon=True)
+    thread = threading.Thread(target=call, name=_THREAD, daemon=True, **empty_context())
     thread.start()
     thread.join(ANSWER_S)
     if failures:

@@ -22,6 +22,7 @@ from django.db import connections
 
 from bothends.core.consuming import Failure
 from bothends.core.message_names import message_name
+from bothends.core.thread_context import empty_context
 from bothends.django.task_interface import signals
 from bothends.errors import hint
 from bothends.message import Message
@@ -95,7 +96,7 @@ class _Reporter:
                 return
             self._waiting.put(death)
             if self._thread is None:
-                thread = threading.Thread(target=self._serve, name="bothends-dead-tasks", daemon=True)
+                thread = threading.Thread(target=self._serve, name="bothends-dead-tasks", daemon=True, **empty_context())
                 try:
                     thread.start()
                 except RuntimeError as error:  # the next dead letter tries again

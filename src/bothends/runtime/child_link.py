@@ -25,6 +25,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from bothends.core.thread_context import empty_context
 from bothends.system import deadline
 
 __all__ = [
@@ -193,7 +194,7 @@ class Link:
             self.may_retire.set()
         if self._page is not None:
             deadline.attach(self._page)
-        threading.Thread(target=self._beats, args=(alive,), name="bothends-beats", daemon=True).start()
+        threading.Thread(target=self._beats, args=(alive,), name="bothends-beats", daemon=True, **empty_context()).start()
 
     def _beats(self, alive: Callable[[], bool]) -> None:
         while True:

@@ -14,6 +14,7 @@ from contextlib import ExitStack, contextmanager
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.core.thread_context import empty_context
 from bothends.errors import hint
 from bothends.stores import Store, schema
 from bothends.stores.common.hosts import Connect
@@ -121,7 +122,7 @@ class Probes:
                 while not stop.wait(self._stuck_s / LOOKS):
                     self.look()
 
-        thread = threading.Thread(target=run, name="bothends-probes", daemon=True)
+        thread = threading.Thread(target=run, name="bothends-probes", daemon=True, **empty_context())
         thread.start()
         try:
             yield

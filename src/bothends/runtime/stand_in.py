@@ -10,6 +10,7 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
@@ -39,7 +40,9 @@ class StandIn:
         self._changed = threading.Condition()
         self._renews = self._ended = False
         for database in databases:
-            threading.Thread(target=self._serve, args=(database,), name="bothends-stand-in", daemon=True).start()
+            threading.Thread(
+                target=self._serve, args=(database,), name="bothends-stand-in", daemon=True, **empty_context()
+            ).start()
 
     def renew(self, on: bool) -> None:
         """Begins or stops to renew."""

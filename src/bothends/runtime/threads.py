@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from bothends.core.error_texts import quote_error
+from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError, PositionLost
 from bothends.telemetry import logs, sentry
 
@@ -68,7 +69,7 @@ class ComponentThreads:
         for component in self.components:
             component.ready = _Ready(self._changed)
             component.thread = threading.Thread(
-                target=self._work, args=(component,), name=f"bothends-{component.name}"[:60], daemon=True
+                target=self._work, args=(component,), name=f"bothends-{component.name}"[:60], daemon=True, **empty_context()
             )
             component.thread.start()
 

@@ -9,6 +9,7 @@ from contextlib import closing
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.telemetry import outages
 
@@ -41,7 +42,7 @@ class TopicMaker:
             else:
                 outcome.set_result(None)
 
-        threading.Thread(target=make, name="bothends-topic", daemon=True).start()
+        threading.Thread(target=make, name="bothends-topic", daemon=True, **empty_context()).start()
         while not stop.wait(_LOOK_S):
             if outcome.done() and not stop.is_set():
                 outcome.result()

@@ -13,6 +13,7 @@ from contextlib import closing, contextmanager
 from functools import partial
 
 from bothends.brokers.contract import Broker, queues_for
+from bothends.core.thread_context import empty_context
 from bothends.sagas.deadlines import BATCH_MAX, DeadlineFiring
 from bothends.stores.common.sagas import find_due
 from bothends.stores.connection import Connection
@@ -82,7 +83,9 @@ class DeadlineThread:
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         """Works on another thread, so that a silent broker does not delay a stop."""
         ready.set()
-        thread = threading.Thread(target=self._run_loop, args=(stop,), name="bothends-deadlines", daemon=True)
+        thread = threading.Thread(
+            target=self._run_loop, args=(stop,), name="bothends-deadlines", daemon=True, **empty_context()
+        )
         thread.start()
         stop.wait()
         thread.join(_CLOSE_S)

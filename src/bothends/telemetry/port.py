@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler
 from typing import Any
 
+from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import CONTENT_TYPE, client
@@ -93,7 +94,9 @@ def serving(host: str, port: int, metrics: Callable[[], str], dead: Problems = l
             "give each command on a machine its own port, and an address of that machine"
         ) from error
     with server:
-        threading.Thread(target=server.serve_forever, args=(0.1,), name="bothends-metrics", daemon=True).start()
+        threading.Thread(
+            target=server.serve_forever, args=(0.1,), name="bothends-metrics", daemon=True, **empty_context()
+        ).start()
         host, port, *_ = server.socket.getsockname()
         url = f"http://{f'[{host}]' if ':' in host else host}:{port}/metrics"
         _log.info("metrics_served", url=url)

@@ -15,6 +15,7 @@ from functools import partial
 
 from bothends.brokers.contract import Broker, queues_for
 from bothends.codecs import manifests
+from bothends.core.thread_context import empty_context
 from bothends.errors import PublishError
 from bothends.stores.connection import Connection
 from bothends.stores.steps import run
@@ -62,7 +63,9 @@ class Verifier:
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         """Works on another thread, so that a silent broker does not delay a stop."""
         ready.set()
-        thread = threading.Thread(target=self._run_loop, args=(stop,), name="bothends-manifests", daemon=True)
+        thread = threading.Thread(
+            target=self._run_loop, args=(stop,), name="bothends-manifests", daemon=True, **empty_context()
+        )
         thread.start()
         stop.wait()
         thread.join(_CLOSE_S if any(reader.serves for reader in self._readers) else _POLL_S)

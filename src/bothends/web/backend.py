@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from contextvars import Context
 from dataclasses import dataclass
 from functools import cache
 from typing import Literal, TypeVar
@@ -63,7 +64,7 @@ class Backend:
         if not self._room.acquire(blocking=False):
             raise HTTPException(503, BUSY)
         try:
-            return await asyncio.wrap_future(self._threads.submit(lent))
+            return await asyncio.wrap_future(self._threads.submit(Context().run, lent))
         finally:
             self._room.release()
 

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 
+from bothends.core.thread_context import empty_context
 from bothends.handling.transactions.verdict import Silence
 from bothends.system import deadline
 
@@ -65,7 +66,7 @@ class DatabaseClock:
                 process.beat(time.monotonic())
 
         self._answers = PauseDetector(self._long_s, time.monotonic())
-        threading.Thread(target=tick, name="bothends-clock", daemon=True).start()
+        threading.Thread(target=tick, name="bothends-clock", daemon=True, **empty_context()).start()
 
     def note_answer(self) -> None:
         """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""

@@ -6,6 +6,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 
+from bothends.core.thread_context import empty_context
 from bothends.handling.running.runner import Runner
 from bothends.handling.transactions.commands import Abandoned, Commands
 from bothends.stores.steps import drive
@@ -37,7 +38,7 @@ class PoolThread(ABC):
         self._in_flight_lock = shared.in_flight_lock
         self._connects_first = connects
         self._woken = threading.Event()
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._thread = threading.Thread(target=self._run, name=name, daemon=True, **empty_context())
 
     def start(self) -> None:
         self._thread.start()

@@ -15,6 +15,7 @@ from contextlib import closing
 from functools import partial
 
 from bothends.core.liveness import SessionWatch
+from bothends.core.thread_context import empty_context
 from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.inbox_types import Lease
@@ -53,7 +54,7 @@ class Heartbeat:
         self._spare_connection = host.connections.borrower(
             Rank.HEARTBEAT, partial(self._may_wait_for_database, 2 * self._every_s), self._tick_pools
         )
-        self.thread = threading.Thread(target=self._run, name="bothends-pulse", daemon=True)
+        self.thread = threading.Thread(target=self._run, name="bothends-pulse", daemon=True, **empty_context())
 
     def _run(self) -> None:
         with closing(self._connection), closing(self._spare_connection):

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 
+from bothends.core.thread_context import empty_context
 from bothends.stores import schema
 from bothends.stores.common.hosts import Look
 from bothends.stores.steps import run
@@ -48,7 +49,7 @@ class MaintenanceThread:
         self._connection = host.connections.borrower(Rank.PROMPT, self._may_wait_for_database)
         self._heartbeat = Heartbeat(host, lambda: [one.shared for one in self._members if not one.is_leaving], self._ended)
         self._redrive_thread = RedriveThread(host.store.admin, host.connect, self._ended)
-        self.thread = threading.Thread(target=self._run, name="bothends-chores", daemon=True)
+        self.thread = threading.Thread(target=self._run, name="bothends-chores", daemon=True, **empty_context())
 
     def start(self) -> None:
         if self._store.dialect.has_server:  # only a server's silence can be told from a handler's lock on the file

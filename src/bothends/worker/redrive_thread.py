@@ -8,6 +8,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
+from bothends.core.thread_context import empty_context
 from bothends.repairs.redrive_jobs import due, follow, take_over
 from bothends.stores.common.hosts import Connect
 from bothends.stores.connection import Connection
@@ -34,7 +35,7 @@ class RedriveThread:
     def start(self) -> None:
         """Starts the thread, unless it runs. Call it when a job is due."""
         if self._thread is None or not self._thread.is_alive():
-            self._thread = threading.Thread(target=self._run, name="bothends-redrive", daemon=True)
+            self._thread = threading.Thread(target=self._run, name="bothends-redrive", daemon=True, **empty_context())
             self._thread.start()
 
     def join(self, timeout_s: float) -> None:

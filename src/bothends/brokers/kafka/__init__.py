@@ -52,6 +52,7 @@ from bothends.brokers.log.refusing import check_claim
 from bothends.config.urls import mask
 from bothends.core.retention import Window
 from bothends.core.risks import Risk
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
@@ -390,7 +391,7 @@ class KafkaBroker:
             except Exception as error:
                 answer.set_exception(error)
 
-        threading.Thread(target=commit, name="bothends-kafka-commit", daemon=True).start()
+        threading.Thread(target=commit, name="bothends-kafka-commit", daemon=True, **empty_context()).start()
         try:
             done = answer.result(REQUEST_S)
         except TimeoutError:

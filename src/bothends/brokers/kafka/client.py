@@ -14,6 +14,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs
 
@@ -293,7 +294,7 @@ def free(doomed: list[Any], timeout_s: float) -> None:
     Python when an answer arrives. If it began a collection that freed the client, it would wait for itself, and librdkafka
     aborts the process. So ``open_owners`` keeps a reference to each open admin client.
     """
-    freeing = threading.Thread(target=doomed.clear, name="bothends-kafka-free", daemon=True)
+    freeing = threading.Thread(target=doomed.clear, name="bothends-kafka-free", daemon=True, **empty_context())
     freeing.start()
     freeing.join(max(0.0, timeout_s))
 

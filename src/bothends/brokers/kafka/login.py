@@ -12,6 +12,7 @@ from typing import Any
 
 from bothends.config import passwords
 from bothends.config.urls import mask
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import outages
 
@@ -72,7 +73,9 @@ class Token:
             return True
         with self._starting:
             if self._renewing is None or not self._renewing.is_alive():
-                self._renewing = threading.Thread(target=self.renew, name="bothends-kafka-token", daemon=True)
+                self._renewing = threading.Thread(
+                    target=self.renew, name="bothends-kafka-token", daemon=True, **empty_context()
+                )
                 self._wait_until = time.monotonic() + _WAIT_S
                 self._renewing.start()
             renewing, wait_s = self._renewing, self._wait_until - time.monotonic()

@@ -35,6 +35,7 @@ from bothends.brokers.kafka.records import records_of
 from bothends.brokers.log.subscription import STORE_EVERY_S, OffsetSubscription
 from bothends.brokers.time_limit import poll_limit
 from bothends.config.urls import mask
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, BothendsError, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.telemetry import outages
@@ -593,7 +594,9 @@ class KafkaSubscription(OffsetSubscription):
             for member in held:
                 member._closed = True
             # In a thread, since the broker may be away. Then the group drops the member when its session times out.
-            leaving = threading.Thread(target=self._leave, args=(held,), name="bothends-kafka-leave", daemon=True)
+            leaving = threading.Thread(
+                target=self._leave, args=(held,), name="bothends-kafka-leave", daemon=True, **empty_context()
+            )
             leaving.start()
             leaving.join(max(0.1, deadline - time.monotonic()))
 

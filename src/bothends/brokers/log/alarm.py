@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from bothends.core.thread_context import empty_context
+
 __all__ = ["Alarm"]
 
 _ASK_EVERY_S = 0.1
@@ -25,7 +27,7 @@ class Alarm:
         """Calls ``wake`` once ``is_needed`` is true, until the block ends. Neither may wait."""
         with self._lock:
             if not self._runs:
-                threading.Thread(target=self._run, name="bothends-alarm", daemon=True).start()
+                threading.Thread(target=self._run, name="bothends-alarm", daemon=True, **empty_context()).start()
                 self._runs = True
             self._resting[is_needed] = wake
         try:

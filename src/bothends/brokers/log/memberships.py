@@ -19,6 +19,7 @@ from bothends.brokers.log.groups import GroupsConnection, assignment_of
 from bothends.brokers.log.log import Claim, Records
 from bothends.brokers.log.refusing import fenced
 from bothends.brokers.log.seat import Seat
+from bothends.core.thread_context import empty_context
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
 from bothends.stores.faults import StoreFault, fault_within, is_refusal
@@ -70,7 +71,7 @@ class Memberships:
         with self.changed:
             self._seats.append(seat)
             for name in [name for name in self._work if name not in self._threads]:
-                thread = threading.Thread(target=self._run, args=(name,), name=name, daemon=True)
+                thread = threading.Thread(target=self._run, args=(name,), name=name, daemon=True, **empty_context())
                 thread.start()
                 self._threads[name] = thread
             self.changed.notify_all()

@@ -28,6 +28,7 @@ from pika.exceptions import (
 
 from bothends.brokers.rabbitmq.shortcuts import Shortcut, ShortcutConnection
 from bothends.brokers.time_limit import may_begin, time_left
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
@@ -87,7 +88,7 @@ class RabbitConnection:
         )
         self._pika.add_on_connection_blocked_callback(self._on_blocked)
         self._pika.add_on_connection_unblocked_callback(self._on_unblocked)
-        self._thread = threading.Thread(target=self._loop, name=f"{_THREAD}-{next(_numbers)}", daemon=True)
+        self._thread = threading.Thread(target=self._loop, name=f"{_THREAD}-{next(_numbers)}", daemon=True, **empty_context())
         self._thread.start()
         self._await(opened)
 

@@ -22,6 +22,7 @@ from bothends.brokers.servicebus.messages import record_of
 from bothends.brokers.servicebus.namespace import Address, Namespace, translated
 from bothends.brokers.servicebus.sdk import ANSWER_S, ignore_lock_time, keep_to_one_thread, open_within
 from bothends.core.backoff import Backoff
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
 
 __all__ = ["SessionReader", "Source"]
@@ -159,7 +160,9 @@ class SessionReader:
             and time.monotonic() >= self._not_before_s
         ):
             after_gap = bool(self._threads) and not self._working
-            thread = threading.Thread(target=self._run, args=(after_gap,), name="bothends-receive", daemon=True)
+            thread = threading.Thread(
+                target=self._run, args=(after_gap,), name="bothends-receive", daemon=True, **empty_context()
+            )
             thread.start()
             self._threads = [*(one for one in self._threads if one.is_alive()), thread]
             self._working.add(thread)
