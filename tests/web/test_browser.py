@@ -1,6 +1,7 @@
 """Drives every page and every act in Chromium. Any console error, breach of the content policy or foreign request fails."""
 
 import os
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -234,6 +235,22 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         "scheduled run",
     ]
     assert shop.shelf.one("select body from {s}.parked where id = 'm3'") == '{"order_id":"k","sku":"ü"}'.encode()
+
+
+def test_a_minified_page_is_live_and_a_login_page_of_the_host_is_not(shop: Shop) -> None:
+    def minify(route: Any) -> None:
+        answer = route.fetch()
+        route.fulfill(response=answer, body=re.sub(r'="([\w-]+)"', r"=\1", answer.text()))
+
+    with browsing(shop) as page:
+        page.route(page.url, minify)
+        shop.letter("new", b"k9")
+        page.wait_for_function(
+            "() => !document.getElementById('ended').hidden || document.getElementById('dead').textContent == 5"
+        )
+        assert page.get_by_role("alert").count() == 0
+        page.route(page.url, lambda route: route.fulfill(content_type="text/html", body='<p data-id="live">Sign in'))
+        expect(page.get_by_role("alert")).to_contain_text("Your session has ended")
 
 
 def test_a_live_page_follows_pauses_and_says_when_its_numbers_are_old(shop: Shop) -> None:

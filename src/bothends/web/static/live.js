@@ -40,8 +40,9 @@ live.addEventListener("htmx:beforeRequest", (event) => {
 });
 live.addEventListener("htmx:beforeOnLoad", (event) => {
   const { status, responseText } = event.detail.xhr;
-  // The host application may answer with its own login page.
-  ended = status === 401 || status === 403 || (status === 200 && !responseText.includes('id="live"'));
+  // The host application may answer with its own login page. The answer is parsed, since a minifier may have rewritten it.
+  const isOurs = () => new DOMParser().parseFromString(responseText, "text/html").getElementById("live") !== null;
+  ended = status === 401 || status === 403 || (status === 200 && !isOurs());
   warn(ended ? "ended" : status === 200 ? null : "away");
   if (status !== 200 || ended || paused || pressed || inUse()) event.preventDefault();
 });
