@@ -38,13 +38,13 @@ def pooled() -> Iterator[Callable[..., str]]:
     test ``needs("pgbouncer")``."""
     from tests.acceptance.servers import Server, servers  # it imports the demo, which most runs do not need
 
-    def start(url: str, *, size: int, opened: int = 0, mode: str = "transaction") -> str:
+    def start(url: str, *, size: int, opened: int = 0, mode: str = "transaction", settings: str = "") -> str:
         server, folder, port = urlsplit(url), stack.enter_context(servers()), stack.enter_context(reserved_port())
         (folder / "pool.ini").write_text(
             f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
             f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = {mode}\n"
             f"default_pool_size = {size}\nserver_round_robin = 1\nmax_client_conn = 500\n"
-            "log_connections = 0\nlog_disconnections = 0\nlog_pooler_errors = 0\nlog_stats = 0\n"
+            f"log_connections = 0\nlog_disconnections = 0\nlog_pooler_errors = 0\nlog_stats = 0\n{settings}\n"
         )
         pooler = stack.enter_context(
             subprocess.Popen(

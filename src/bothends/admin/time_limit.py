@@ -1,9 +1,12 @@
-"""Cancels an operator's statements that take too long. It changes no setting of the session, so it works behind a pooler."""
+"""Cancels an operator's statements that take too long. It leaves no setting in the session, so it works behind a pooler."""
 
 from __future__ import annotations
 
 import threading
-from typing import TypeVar
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
 
 from bothends.core.thread_context import empty_context
 from bothends.repairs.errors import TooSlow
@@ -20,30 +23,49 @@ _AGAIN_S = 0.1
 
 def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]:
     """Runs ``steps``. Raises TooSlow if they are cancelled because they take longer than ``limit_s`` on ``connection``."""
+    ends_at = time.monotonic() + limit_s
+    failure: list[str] = []
+    pooler = getattr(connection, "pooler", None)
+    with _cancelling(connection, limit_s, failure) if pooler is None else _timing_out(pooler, ends_at):
+        try:
+            return (yield from steps)
+        except Exception as error:
+            if time.monotonic() >= ends_at and fault_of(error) is not None:
+                raise TooSlow(
+                    f"the database did not answer within {limit_s:g} s{''.join(failure)}; select less, or see whether it is "
+                    f"overloaded or a table is locked"
+                ) from error
+            raise
+
+
+@contextmanager
+def _timing_out(pooler: Any, ends_at: float) -> Iterator[None]:
+    """Leaves the limit to the server, since a pooler may drop cancel requests. RDS Proxy does."""
+    outer = pooler.ends_at
+    pooler.ends_at = ends_at if outer is None else min(outer, ends_at)
+    try:
+        yield
+    finally:
+        pooler.ends_at = outer
+
+
+@contextmanager
+def _cancelling(connection: Connection, limit_s: float, failure: list[str]) -> Iterator[None]:
     ended = threading.Event()
-    late = threading.Event()
-    failure = ""
 
     def watch() -> None:
-        nonlocal failure
-        while not ended.wait(_AGAIN_S if late.is_set() else limit_s):
-            late.set()
+        wait_s = limit_s
+        while not ended.wait(wait_s):
+            wait_s = _AGAIN_S
             try:
                 connection.cancel()
             except Exception as error:
-                failure = f" ({error})"
+                failure[:] = [f" ({error})"]
 
     watcher = threading.Thread(target=watch, name="bothends-time-limit", daemon=True, **empty_context())
     watcher.start()
     try:
-        return (yield from steps)
-    except Exception as error:
-        if late.is_set() and fault_of(error) is not None:
-            raise TooSlow(
-                f"the database did not answer within {limit_s:g} s{failure}; select less, or see whether it is "
-                f"overloaded or a table is locked"
-            ) from error
-        raise
+        yield
     finally:
         ended.set()
         watcher.join()  # else it could cancel the next statement

@@ -22,6 +22,7 @@ from bothends.config.resolving import need_broker, need_database, need_source
 from bothends.config.settings import Settings
 from bothends.config.urls import mask
 from bothends.core.capacity import Room
+from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError
 from bothends.registry import Registry
 from bothends.relay import Relay, RelaySettings
@@ -271,7 +272,9 @@ class Assembly:
         def observe(record: object) -> None:
             if isinstance(record, TopicAway) and record.topic not in asked and len(asked) < _TOPICS_MAX:
                 asked.add(record.topic)
-                threading.Thread(target=create, args=(record.topic,), name="bothends-topic", daemon=True).start()
+                threading.Thread(
+                    target=create, args=(record.topic,), name="bothends-topic", daemon=True, **empty_context()
+                ).start()
             self._observe(record)
 
         return observe if settings.create_topics else self._observe

@@ -8,6 +8,7 @@ from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.relay_rules import Cursor
 from bothends.core.timers import EVER_S
+from bothends.errors import StoreUnavailable
 from bothends.stores.common.timers import PROBE, due_in_s
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.meta import IDENTITY
@@ -183,7 +184,11 @@ class LeaseSteps(ABC):
         yield from self._texts.insert_new(
             "insert into {s}.meta (name, value) values (:name, :value)", unique="name", name=name, value=value
         )
-        return (yield from self.recorded(name)) or ""
+        if (recorded := (yield from self.recorded(name))) is None:
+            raise StoreUnavailable(
+                "a row that was just written cannot be read back; if a proxy sends reads to a standby, exempt this database"
+            )
+        return recorded
 
     def recorded(self, name: str) -> Steps[str | None]:
         """Returns the value under ``name``, or None."""

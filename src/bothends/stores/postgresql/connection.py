@@ -255,13 +255,17 @@ class _Base:
         return not (self.driver.closed or self.driver.broken)
 
     def _setting_up(self, *, ends_with_client: bool) -> Steps[None]:
-        """Runs on the new connection. Notices a pooler, and corrects the role's settings."""
+        """Runs on the new connection. Notices a pooler or a load balancer, and corrects the role's settings."""
         driver = self.driver
-        pid, corrections = yield from wrong_settings()
-        if not is_made_up(driver, pid):
+        server, corrections = yield from wrong_settings()
+        if server.is_standby and driver.info.parameter_status("in_hot_standby") == "off":
+            raise _reads_from_a_standby()
+        # The option must be the client's own, and must have reached the server. A pooler passes no options on.
+        is_direct = server.has_pooler_off and b"bothends.pooler" in driver.pgconn.options
+        if is_direct or not is_made_up(driver, server.pid):
             yield from put_right(corrections)
             if ends_with_client:
-                yield Sql(ending_with_client(pid))
+                yield Sql(ending_with_client(server.pid))
             return
         kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
         self.pooler = Pooler(driver, corrections, kept)
@@ -311,13 +315,18 @@ class _Base:
             return self._answer_among([*self._beginning(), _READ_ONLY], 0)
         if statement is RESET_ALL:
             return self._answer_among([statement, *pooler.after_reset()], 0)
-        if not pooler.corrections or self.in_transaction():
+        status = self.driver.info.transaction_status
+        is_inside = status == TransactionStatus.INTRANS
+        before = pooler.time_limit() if is_inside else [*pooler.corrections, *pooler.time_limit()]
+        if not before or not (is_inside or status == TransactionStatus.IDLE):
             return None
         text, params = numbered(fitted(statement, self._codec))
         dumper = Transformer(self.driver)
         values = dumper.dump_sequence(params, [PyFormat.AUTO] * len(params))
         bound = Bound(text.encode(), values, dumper.types, dumper.formats, getattr(self.driver, "results", Format.TEXT))
-        return self._answer_among([BEGIN, *pooler.corrections, bound, COMMIT], -2)
+        return (
+            self._answer_among([*before, bound], -1) if is_inside else self._answer_among([BEGIN, *before, bound, COMMIT], -2)
+        )
 
     def _setup(self) -> Sequence[Bound]:
         """Returns what must follow RESET ALL on a direct connection."""
@@ -532,6 +541,15 @@ def _unavailable(error: psycopg.OperationalError) -> StoreUnavailable:
     elif "unsupported startup parameter" in said:
         hint = "the pooler passes no options on: take them out of the URL or Django's OPTIONS, and run `alter role ... set ...`"
     return StoreUnavailable(f"PostgreSQL cannot be used: {said}; {hint}")
+
+
+def _reads_from_a_standby() -> StoreUnavailable:
+    """It is no ConfigError, since a pooler may also answer like this during a failover."""
+    return StoreUnavailable(
+        "PostgreSQL cannot be used: the login has reached a primary, but a standby has answered a query, so bothends would "
+        "not see its own writes; if the URL leads to Pgpool-II, add this database to its database_redirect_preference_list "
+        "as NAME:primary, or turn load_balance_mode off"
+    )
 
 
 def _without_triggers() -> ConfigError:

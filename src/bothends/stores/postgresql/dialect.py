@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.sources import SERVER_MIN
 from bothends.errors import ConfigError
@@ -221,8 +221,17 @@ def put_right(corrections: Sequence[str]) -> Steps[None]:
         yield Sql(f"set {correction}", rows=False)
 
 
-def wrong_settings() -> Steps[tuple[int, list[str]]]:
-    """Returns the id of the server's process, and corrections for two settings that a role or a database may have changed,
+class ServerProcess(NamedTuple):
+    """Describes the server process that has answered a statement."""
+
+    pid: int
+    is_standby: bool
+    has_pooler_off: bool
+    """Whether its session has the setting ``bothends.pooler = off``."""
+
+
+def wrong_settings() -> Steps[tuple[ServerProcess, list[str]]]:
+    """Returns the server's process, and corrections for two settings that a role or a database may have changed,
     each as ``name = value``. Raises ConfigError if the server is too old.
 
     With ``session_replication_role = replica`` no trigger and no foreign key works. These free the lanes of dead relays, put
@@ -231,9 +240,10 @@ def wrong_settings() -> Steps[tuple[int, list[str]]]:
     """
     found = yield Sql(
         "select current_setting('session_replication_role'), current_setting('default_transaction_isolation'), "
-        "current_setting('server_version_num')::int, pg_backend_pid()"
+        "current_setting('server_version_num')::int, pg_backend_pid(), "
+        "current_setting('in_hot_standby', true), current_setting('bothends.pooler', true)"
     )
-    ((triggers, isolation, version, pid),) = found.rows
+    ((triggers, isolation, version, pid, standby, pooler),) = found.rows
     if version < SERVER_MIN:
         raise ConfigError(
             f"the server is PostgreSQL {version // 10_000}, and bothends needs {SERVER_MIN // 10_000} or newer; upgrade it"
@@ -243,7 +253,7 @@ def wrong_settings() -> Steps[tuple[int, list[str]]]:
         corrections.append("session_replication_role = origin")
     if isolation != "read committed":
         corrections.append("default_transaction_isolation = 'read committed'")
-    return pid, corrections
+    return ServerProcess(pid, standby == "on", pooler == "off"), corrections
 
 
 # Arrays as PostgreSQL text. The driver's own conversion of lists costs more than the statement itself: a batch of a hundred

@@ -9,7 +9,9 @@ A pooler in session mode cannot be told from one in transaction mode, and is tre
 
 from __future__ import annotations
 
+import math
 import secrets
+import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -40,6 +42,11 @@ _HOLD_UNTIL_THE_END = """
                 else pg_advisory_xact_lock(classid::int4, objid::int4) end
     from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()"""
 """Takes the session's advisory locks for the transaction too, so that they protect its writes until these are committed."""
+_TIME_LIMIT = """
+    select set_config('statement_timeout', least(
+        :ms::int, nullif(1000 * extract(epoch from current_setting('statement_timeout')::interval), 0))::int::text, true)"""
+"""Limits the later statements of a transaction, unless they have a shorter limit already."""
+_TIME_LIMIT_MAX_MS = 2**31 - 1
 _CLEAR_SESSION = (
     "select pg_advisory_unlock_all()",
     "close all",
@@ -89,6 +96,8 @@ class Pooler:
         self.corrections = [Sql(f"set local {one}", rows=False) for one in corrections]
         self.setup: list[Bound] = []
         """The settings that an ORM has made when it took the connection."""
+        self.ends_at: float | None = None
+        """The time of the monotonic clock at which the server must cancel any statement of this connection."""
         calls = ", ".join(f"set_config('{name}', :v{number}, false)" for number, name in enumerate(kept))
         self._keep = Sql(f"select {calls}", {f"v{number}": value for number, value in enumerate(kept.values())})
         self._key: int | None = None
@@ -116,7 +125,14 @@ class Pooler:
 
     def after_begin(self) -> list[Sql | Bound]:
         named = [] if self._key is None else [Sql(f"select pg_advisory_xact_lock({self._key})")]
-        return [*named, *self.corrections, *self.setup]
+        return [*named, *self.corrections, *self.setup, *self.time_limit()]
+
+    def time_limit(self) -> list[Sql]:
+        """Returns what must precede a statement in its transaction, so that it ends by ``ends_at``."""
+        if self.ends_at is None:
+            return []
+        left_ms = min(1000 * (self.ends_at - time.monotonic()), _TIME_LIMIT_MAX_MS)
+        return [Sql(_TIME_LIMIT, {"ms": max(1, math.ceil(left_ms))})]
 
     def after_reset(self) -> list[Sql | Bound]:
         """Returns what must follow RESET ALL in a transaction."""

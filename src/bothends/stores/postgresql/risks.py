@@ -44,7 +44,8 @@ _POOLER = Risk(
     "pooler",
     "the URL leads to a connection pooler: workers get no notifications, relays may be unable to read the log, and a setting "
     "or session lock that a handler makes within a database function reaches the pooler's other clients",
-    "make its pool larger than the handlers' connections of all replicas together, or heartbeats wait behind handlers",
+    "make its pool larger than the handlers' connections of all replicas together, or heartbeats wait behind handlers; if it "
+    "is a proxy that does not pool, such as Neon's direct endpoint, add `options=-c%20bothends.pooler%3Doff` to the URL",
 )
 
 
