@@ -102,6 +102,22 @@ def test_a_copy_gets_the_stored_reply_without_a_run(pair: Pair) -> None:
         pair.caller.ask(Double(2), reply=Check, timeout_s=1, id="r2")
 
 
+@on_sqlite
+def test_a_request_stays_the_same_when_a_release_adds_fields_with_defaults(pair: Pair) -> None:
+    @command("number.double", receiver="server")
+    @dataclass(frozen=True)
+    class Later:
+        n: int
+        note: str = ""
+        times: int = 2
+
+    pair.serve(lambda request, ctx: ctx.reply(Doubled(2 * request.n)))
+    assert pair.ask() == 4
+    assert pair.caller.ask(Later(2), reply=Doubled, timeout_s=1, id="r2") == Doubled(4)
+    with pytest.raises(PayloadConflict):
+        pair.caller.ask(Later(2, times=3), reply=Doubled, timeout_s=1, id="r2")
+
+
 def test_only_the_reply_of_the_run_that_commits_leaves(pair: Pair) -> None:
     def double(request: Double, ctx: Any) -> None:
         ctx.reply(Doubled(ctx.attempt))

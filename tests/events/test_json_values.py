@@ -569,3 +569,43 @@ def test_whatever_is_accepted_arrives_as_it_is(
     assert str(back.money) == str(money)
     assert {k: str(v) for k, v in back.named.items()} == {k: str(v) for k, v in named.items()}
     assert back.moment.utcoffset() == moment.utcoffset()
+
+
+@pytest.mark.parametrize(
+    ("kind", "name"), [(Any, 1), (int | str, 1), (bool, True), (int | None, None), (tuple[int, int], (1, 2))]
+)
+def test_a_key_that_would_not_arrive_as_it_is_is_refused(kind: Any, name: Any) -> None:
+    with pytest.raises(InvalidEvent, match="JSON's names are text"):
+        codec_for(dict[kind, str]).encode({name: "a"})  # type: ignore[arg-type]
+
+
+def test_values_that_python_cannot_sort_are_carried_in_one_order() -> None:
+    Size = enum.Enum("Size", "S M L XL XXL")  # their hashes differ between processes
+
+    class Basket(msgspec.Struct, frozen=True):
+        sizes: frozenset[Any]
+
+    kind: Any = tuple[set[Size], dict[str, list[set[Line]]], Basket]
+    lines = {Line("b", Decimal(2)), Line("a", Decimal(1))}
+    value = (set(Size), {"k": [lines]}, Basket(frozenset({None, 1, "a"})))
+    body = codec_for(kind).encode(value)
+    assert body == b'[[1,2,3,4,5],{"k":[[{"sku":"a","price":"1"},{"sku":"b","price":"2"}]]},{"sizes":["a",1,null]}]'
+    assert codec_for(kind).decode(body) == value
+
+
+def test_none_may_be_one_of_a_literals_values() -> None:
+    codec = codec_for(Literal["card", None])  # type: ignore[arg-type]
+    assert codec.decode(codec.encode(None)) is None
+
+
+def test_a_default_is_written_like_any_other_value() -> None:
+    """The next reader may have another default, or none."""
+
+    @dataclass(frozen=True)
+    class Price:
+        cents: int
+        currency: str = "EUR"
+        kind: str = field(default="net", init=False)
+
+    whole = b'{"cents":5,"currency":"EUR","kind":"net"}'
+    assert (encode(Price(5)), encode(codec_for(Price).decode(b'{"cents":5}'))) == (whole, whole)

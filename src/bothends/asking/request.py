@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Iterator
 from concurrent.futures import Future
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from bothends.asking.run_requests import ASKING, RunRequests
@@ -23,6 +26,7 @@ from bothends.errors import (
     ConfigError,
     EffectNotAllowed,
     InvalidEvent,
+    PayloadConflict,
     ReplyTimeout,
     RequestFailed,
     StoreUnavailable,
@@ -41,6 +45,11 @@ __all__ = ["Request"]
 _TIMEOUT_MAX_S = 86_400
 _ID_BYTES_MAX = 255
 """The limit of AMQP's correlation id."""
+_read_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def _without(fields: dict[str, msgspec.Raw], names: list[str]) -> bytes:
+    return msgspec.json.encode({name: value for name, value in fields.items() if name not in names})
 
 
 class Request:
@@ -71,7 +80,8 @@ class Request:
                 raise InvalidEvent(f"id has {len(id.encode())} bytes, the limit is {_ID_BYTES_MAX}")
         self._outbox, self._expected, self._expires = outbox, describe(reply), expires
         self._row = outbox._row(command, {"derived_id": id, **options})
-        self._hash = content_hash(codec_for(describe(type(command)).cls).encode(command))
+        self._codec = codec_for(describe(type(command)).cls)
+        self._body = self._codec.encode(command)
         self.id = self._row.id
         self.source = self._row.source
         self.timeout_s = timeout_s
@@ -110,11 +120,12 @@ class Request:
     def send(self, store: Store, ahead_s: float = 0.0) -> Steps[Reply | None]:
         """Inside. Records the request and adds it to the outbox. If its id is known, returns the stored reply instead.
         ``ahead_s`` says how far a test has moved the receiver's clock."""
-        values: dict[str, Any] = {"type": self._row.type, "hash": self._hash, "timeout_s": self._until_s - time.monotonic()}
+        values: dict[str, Any] = {"type": self._row.type, "timeout_s": self._until_s - time.monotonic()}
         digest = key_digest(self._row.key, self._row.topic, id=self.id)
-        deadline = yield from add_request(store.admin, self.source, self.id, **values, key_digest=digest)
+        hash = content_hash(self._body)
+        deadline = yield from add_request(store.admin, self.source, self.id, **values, hash=hash, key_digest=digest)
         if deadline is None:
-            stored = yield from ask_again(store.admin, self.source, self.id, **values)
+            stored = yield from self._ask_again(store, hash, values)
             yield from self.record(store, stored)
             return stored
         yield from self.record(store, None, is_new=True)
@@ -123,6 +134,30 @@ class Request:
         dialect: Any = store.dialect.name
         yield from self._outbox._group(dialect).add([replace(self._row, headers=headers)])
         return None
+
+    def _ask_again(self, store: Store, hash: bytes, values: dict[str, Any]) -> Steps[Reply | None]:
+        try:
+            return (yield from ask_again(store.admin, self.source, self.id, **values, hash=hash))
+        except PayloadConflict:
+            for earlier in self._earlier_hashes():
+                with suppress(PayloadConflict):
+                    return (yield from ask_again(store.admin, self.source, self.id, **values, hash=earlier))
+            raise
+
+    def _earlier_hashes(self) -> Iterator[bytes]:
+        """Yields the hashes that this request had in releases whose class lacked fields that have their default: any one of
+        them, or the last ones."""
+        try:
+            fields = _read_fields(self._body)
+        except (msgspec.DecodeError, UnicodeError):  # the body is no JSON object
+            return
+        defaults: list[str] = []
+        for name in reversed(fields):
+            body = _without(fields, [name])
+            with suppress(Undecodable, InvalidEvent):  # the field has no default
+                if self._codec.encode(self._codec.decode(body)) == self._body:
+                    defaults.append(name)
+                    yield from map(content_hash, {body, _without(fields, defaults)})
 
     def record(self, store: Store, reply: Reply | None, *, is_new: bool = False) -> Steps[None]:
         """Alone or inside. Tells the message whose handler asks what is known of the outcome."""

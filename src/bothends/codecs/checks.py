@@ -9,7 +9,8 @@ A value must fit its annotation. In addition:
 - a subclass of an object's class is no substitute for it: its own fields would be lost; subclasses of plain types are
   fine and arrive as their base type;
 - a tuple may stand for a list (and arrives as one);
-- under ``Any`` only what JSON itself tells apart: text, numbers, booleans, None, and lists and dicts of these.
+- under ``Any`` only what JSON itself tells apart: text, numbers, booleans, None, and lists and dicts of these, whose keys
+  are text.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from collections.abc import Callable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from inspect import getattr_static
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -301,7 +303,7 @@ class _Compiler:
                 return _positions(tuple, [self.compile(t, f"{path}[{i}]") for i, t in enumerate(types)])
             case mi.DictType(key_type=key, value_type=value):
                 self.odd_names = self.odd_names or not isinstance(key, mi.StrType)
-                return _mapping(self.compile(key, path + "{}"), self.compile(value, path + "{}"))
+                return _mapping(self._key(key, path + "{}"), self.compile(value, path + "{}"))
             case mi.NamedTupleType(cls=cls, fields=fields):
                 return _positions(cls, [self.compile(f.type, f"{path}.{f.name}") for f in fields])
             case mi.TypedDictType(fields=fields):
@@ -314,6 +316,24 @@ class _Compiler:
         bounds = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "tz")
         if any(getattr(info, bound, None) is not None for bound in bounds):
             self.constrained = True
+
+    def _key(self, info: mi.Type, path: str) -> Check:
+        """A key is written as text, and stays text if its annotation allows that."""
+        declared = self.compile(info, path)
+        if isinstance(info, mi.StrType):
+            return declared
+        members = info.types if isinstance(info, mi.UnionType) else (info,)
+        stays_text = any(isinstance(member, mi.AnyType | mi.StrType) for member in members)
+
+        def check(name: Any) -> None:
+            declared(name)
+            if not isinstance(name, str) and (stays_text or isinstance(name, bool | tuple | None)):
+                raise Mismatch(
+                    f"JSON's names are text, so this {type(name).__name__} would not arrive as it is; use text, or "
+                    f"declare one type of key, as in dict[int, ...]"
+                )
+
+        return check
 
     def _union(self, types: tuple[mi.Type, ...], path: str) -> Check:
         checks = [self.compile(t, path) for t in types if not isinstance(t, mi.NoneType)]
@@ -377,9 +397,16 @@ def _at(step: str, check: Check, value: Any) -> None:
 
 
 def _fields(cls: type, plan: list[tuple[str, type | None, Check]]) -> Check:
+    """Also copies the defaults that only a dataclass has into its instance, since msgspec writes only what is there. A
+    field that was missing in a body is such a one, and so is one with ``init=False``."""
+    declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) and cls.__dictoffset__ else ()
+    defaults = [(f.name, f.default) for f in declared if getattr_static(cls, f.name, cls) is f.default]
+
     def check(value: Any) -> None:
         if type(value) is not cls:
             raise _wrong(value, cls.__qualname__)
+        for name, default in defaults:
+            value.__dict__.setdefault(name, default)
         name = ""
         try:
             for name, simple, test in plan:
@@ -398,7 +425,7 @@ def _literal(values: tuple[Any, ...]) -> Check:
     allowed = {(type(v), v) for v in values}
 
     def check(value: Any) -> None:
-        if not isinstance(value, (str, int)) or (type(value), value) not in allowed:
+        if not isinstance(value, str | int | None) or (type(value), value) not in allowed:
             raise Mismatch(f"is none of {', '.join(map(repr, values))}")
 
     return check

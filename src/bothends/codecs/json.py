@@ -8,6 +8,8 @@ string or from a number token, never by way of a float. It skips a UTF-8 byte or
 
 from __future__ import annotations
 
+import copy
+import dataclasses
 from codecs import BOM_UTF8
 from collections.abc import Callable
 from functools import lru_cache, partial
@@ -133,7 +135,10 @@ class _JsonCodec:
     def encode(self, value: Any) -> bytes:
         try:
             self._check(value)
-            body = self._encode(value)
+            try:
+                body = self._encode(value)
+            except TypeError:  # Python cannot sort the members of a set, such as those of an Enum
+                body = self._encode(self._with_sets_as_lists(value))
             if self._proof:
                 self._decode(body)
         except Mismatch as problem:
@@ -145,6 +150,23 @@ class _JsonCodec:
         except msgspec.ValidationError as error:
             raise InvalidEvent(f"{self._name}: no reader would accept it: {error}") from error
         return body
+
+    def _with_sets_as_lists(self, value: Any) -> Any:
+        """Returns a copy for the encoder, in which the members of each set are in the order of their JSON."""
+        convert = self._with_sets_as_lists
+        if isinstance(value, set | frozenset):
+            return sorted(map(convert, value), key=self._encode)
+        if isinstance(value, list | tuple):
+            return [convert(item) for item in value]
+        if isinstance(value, dict):
+            return {name: convert(item) for name, item in value.items()}
+        is_struct = isinstance(value, msgspec.Struct)
+        if is_struct or dataclasses.is_dataclass(value):
+            value = copy.copy(value)
+            assign = msgspec.structs.force_setattr if is_struct else object.__setattr__  # either may be frozen
+            for name in value.__struct_fields__ if is_struct else [field.name for field in dataclasses.fields(value)]:
+                assign(value, name, convert(getattr(value, name)))
+        return value
 
     def decode(self, body: bytes) -> Any:
         try:

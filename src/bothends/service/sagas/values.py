@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from bothends.codecs.binary import mark_of, marked
 from bothends.codecs.casts import DROPPED, event_of, readings
 from bothends.codecs.json import encode
 from bothends.codecs.outbox_rows import LIMITS, outbox_row
@@ -29,7 +30,8 @@ def pack_outgoing(message: object, service: str) -> Packed:
 
 
 def pack_value(value: object, declared: EventType) -> Packed:
-    return Packed(declared.type, declared.version, encode(value))
+    headers = marked((), mark_of(declared.cls))  # a later release's class may write bytes in another way
+    return Packed(declared.type, declared.version, encode(value), headers=tuple(headers))
 
 
 def unpack(packed: Packed, declared: EventType) -> Any:
