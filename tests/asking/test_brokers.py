@@ -10,7 +10,7 @@ import pika
 import pytest
 from pika.adapters.thread_safe_connection import Connection
 
-from bothends import PayloadConflict, ReplyTimeout, command, running
+from bothends import EffectNotAllowed, PayloadConflict, ReplyTimeout, command, running
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from tests.asking.bank import Authorized, Deployment
@@ -55,6 +55,34 @@ async def test_replies_arrive_while_every_thread_of_a_consumer_waits(here: Deplo
     async with running(here.shop), running(here.bank):
         asked = [here.shop.ask_async(Pay(b"%d" % n), reply=Authorized, timeout_s=HANG_S) for n in range(8)]
         assert await asyncio.gather(*asked) == [Authorized(n) for n in range(8)]
+
+
+@on("embedded")
+@pytest.mark.parametrize(("connections", "outcome"), [(1, -1), (2, 7)])
+async def test_asking_while_reading_is_refused_only_if_the_receiver_needs_that_connection(
+    here: Deployment, monkeypatch: pytest.MonkeyPatch, connections: int, outcome: int
+) -> None:
+    @command("order.pay", topic=here.topics[0])
+    class Pay(bytes): ...
+
+    @command("order.price", topic=here.topics[0])
+    class Price(bytes): ...
+
+    @here.shop.consumer("prices").handle(Price)
+    async def price(request: Price, ctx: Any) -> None:
+        ctx.reply(Authorized(7))
+
+    @here.shop.consumer("paying").handle(Pay, effects=True)
+    async def pay(request: Pay, ctx: Any) -> None:
+        try:
+            async with ctx.reading():
+                ctx.reply(await here.shop.ask_async(Price(b"1"), reply=Authorized, timeout_s=HANG_S, id="p"))
+        except EffectNotAllowed:
+            ctx.reply(Authorized(-1))
+
+    monkeypatch.setenv("BOTHENDS_CONNECTIONS", str(connections))
+    async with running(here.shop):
+        assert await here.shop.ask_async(Pay(b"1"), reply=Authorized, timeout_s=HANG_S) == Authorized(outcome)
 
 
 @on("embedded")

@@ -34,6 +34,10 @@ def odd():
     return object()
 
 @task
+def accents(count):
+    return "é" * count
+
+@task
 def waits():
     Path("new").write_text(str(os.getpid()))
     Path("new").rename("began")
@@ -100,6 +104,15 @@ def test_a_result_follows_its_call_through_retries_death_and_an_operators_comman
         "bothends", "dead", "redrive", "--consumer", "shop.tasks.default", "--reason", "mended", "--wait", "--yes", status=1
     )
     assert shown(project, ids[2:]) == [["SUCCESSFUL", 4, ["KeyError"] * 3, 1, 4], ["FAILED", 2, ["TypeError"] * 2, None, 4]]
+
+
+@pytest.mark.parametrize("project", ["sqlite"], indirect=True)
+def test_the_limit_of_a_result_counts_characters_and_not_their_escapes(project):
+    prepare(project)
+    ids = enqueued(project, "accents.enqueue(899_998), accents.enqueue(899_999)")
+    project.start("bothends", "run")
+    settled(project, 2)
+    assert shown(project, ids) == [["SUCCESSFUL", 1, [], "é" * 899_998, 4], ["FAILED", 1, ["ValueError"], None, 4]]
 
 
 def test_what_enqueue_returns_is_what_is_read_and_nothing_else_is_found(project):

@@ -16,6 +16,10 @@ from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Released
 from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.transaction import HandlerTransaction
+from bothends.repairs.audit import Actor
+from bothends.repairs.redrive import redrive
+from bothends.stores.transactions import in_transaction
 from bothends.worker.work import Stall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
@@ -108,6 +112,46 @@ def test_a_parked_message_whose_commit_got_no_answer_is_no_dead_letter(desk: Des
     assert (runs, desk.effects(), desk.rows("id", "dead_letters")) == ({"1": 1, "2": 1}, ["1", "2"], [])
 
 
+class Killed(BaseException):
+    """Ends a work as the death of its process does."""
+
+
+def kill_before_commit(monkeypatch: pytest.MonkeyPatch, work: Callable[[], object]) -> None:
+    def die(*_: Any, **__: Any) -> None:
+        raise Killed
+
+    with monkeypatch.context() as patch:
+        patch.setattr(HandlerTransaction, "_check_and_commit", die)
+        with pytest.raises(Killed):
+            work()
+
+
+def test_a_copy_does_not_run_after_a_crash_amid_the_first_run(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A relay in the same process publishes the event again."""
+    runs = counting(desk, fail)
+    kill_before_commit(monkeypatch, lambda: desk.deliver(desk.record("1")))
+    successor = desk.new_config(desk.config.number, "worker-2")
+    successor.suspects.load(desk.run(successor.open_runs()))
+    with closing(desk.runner(successor)) as runner:
+        assert desk.deliver(desk.record("1"), runner=runner) == ["dead"]
+    assert (runs, desk.rows("reason", "dead_letters"), desk.rows("id", "runs")) == ({"1": 1}, [("worker_lost",)], [])
+
+
+def test_each_redrive_is_one_run_even_if_its_worker_dies(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    def redrive_letter() -> None:
+        [(letter,)] = desk.rows("max(id)", "dead_letters")
+        in_transaction(desk.connection, lambda: redrive(desk.store.admin, letter, Actor("ann")))
+
+    counting(desk, fail)
+    assert desk.deliver(desk.record("1", "bad")) == ["dead"]
+    runs = counting(desk, lambda ctx: None)
+    redrive_letter()
+    kill_before_commit(monkeypatch, desk.retry_keys)
+    assert (desk.retry_keys(), runs) == ([("1", "dead")], {"1": 1})
+    redrive_letter()
+    assert (desk.retry_keys(), runs, desk.effects()) == ([("1", "processed")], {"1": 2}, ["1"])
+
+
 @pytest.fixture
 def broker() -> Iterator[MemoryBroker]:
     broker = MemoryBroker(f"memory://{uuid.uuid4().hex}")
@@ -181,7 +225,7 @@ def test_a_run_whose_start_marker_another_worker_has_deleted_does_not_run_again(
 
     def handler(event: Placed, ctx: Any) -> None:
         runs.append(event.order)
-        assert event.order == "copy" or go_on.wait(HANG_S)
+        assert go_on.wait(HANG_S)
         desk.note(ctx)
 
     desk.declare(handler, at_most_once=True, inbox=False, timeout_s=HANG_S)
@@ -191,10 +235,10 @@ def test_a_run_whose_start_marker_another_worker_has_deleted_does_not_run_again(
         other = desk.new_config(desk.config.number, "worker-2")
         other.suspects.load(desk.run(other.open_runs()))
         with closing(desk.runner(other)) as runner:
-            assert desk.deliver(desk.record("1", "copy"), runner=runner) == ["processed"]
+            assert desk.deliver(desk.record("1", "copy"), runner=runner) == ["dead"]
         go_on.set()
-        until(lambda: len(runs) > 2 or bool(desk.rows("id", "dead_letters")))
-    assert runs == ["a", "copy"]
+        until(lambda: len(runs) > 1 or len(desk.rows("id", "dead_letters")) > 1)
+    assert runs == ["a"]
     assert desk.rows("id", "runs") == []
 
 

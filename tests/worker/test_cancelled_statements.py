@@ -20,8 +20,10 @@ from bothends.handling.running.async_runner import AsyncRunner
 from bothends.handling.transactions.batch import Batch
 from bothends.handling.transactions.commands import Released
 from bothends.stores import open_store
+from bothends.stores.sqlite.guard import GuardedSqlite
 from bothends.stores.steps import Sql
 from tests.waiting import HANG_S, until
+from tests.worker.conftest import Booked
 from tests.worker.test_sessions import Stock, amount
 from tests.worker.test_wrapped_errors import POSTGRESQL, OutOfStock
 from tests.worker.working import move_loop_clock, session_is_over
@@ -170,6 +172,45 @@ async def test_a_stop_in_a_statement_gives_the_message_back(desk, place):
     slow = Slow(desk)
     assert await slow.deliver(place, stop, effects=place is reading) == ["open", "processed"]
     assert (desk.rows("id", "runs"), amount(desk, slow.sku)) == ([], [])
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+@pytest.mark.parametrize(("ends", "reason"), [(True, "handler_error"), (False, "handler_timeout")])
+async def test_a_handler_may_raise_while_another_of_its_tasks_is_in_a_statement(desk, ends, reason, monkeypatch):
+    """Setting SQLite's authorizer during a statement that calls Python would hang the whole process."""
+    move, has_raised, amid_statement = GuardedSqlite.move, threading.Event(), []
+
+    def move_unless_it_hangs(guard, to):
+        if not guard.statement_lock.acquire(blocking=False):
+            amid_statement.append(to)
+            slow.may_end = True
+            guard.statement_lock.acquire()
+        guard.statement_lock.release()
+        move(guard, to)
+
+    async def refuse(ctx):
+        await asyncio.to_thread(slow.began.wait, HANG_S)
+        ctx.emit(Booked("slow"))
+        raise OutOfStock
+
+    async def place(slow, ctx):
+        try:
+            await asyncio.gather(driver(slow, ctx), refuse(ctx))
+        finally:
+            has_raised.set()
+
+    def strike(slow):
+        if not has_raised.is_set():
+            asyncio.get_running_loop().call_soon(strike, slow)
+        elif ends:
+            slow.may_end = True
+        else:
+            timeout(slow)
+
+    monkeypatch.setattr(GuardedSqlite, "move", move_unless_it_hangs)
+    slow = Slow(desk)
+    assert await slow.deliver(place, strike) == ["parked", "processed"]
+    assert (amid_statement, desk.rows("attempts, reason", "parked"), amount(desk, slow.sku)) == ([], [(1, reason)], [])
 
 
 @asynccontextmanager

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from bothends.asking.run_requests import ASKING, RunRequests
+from bothends.asking.run_requests import ASKING, BLOCKS, RunRequests
 from bothends.codecs.casts import DROPPED, event_of
 from bothends.codecs.json import codec_for
 from bothends.codecs.outbox_rows import check_text
@@ -91,6 +91,11 @@ class Request:
         self.in_handler = run is not None and not run.over
         if run is not None and self.in_handler:
             self._check_handler(run.begun, run.waiting(), has_id=id is not None)
+        if (blocks := BLOCKS.get()) is not None and blocks(self._row.type, reply_to):
+            raise EffectNotAllowed(
+                f"ask within ctx.reading() holds the only connection of this process's handlers, which {self._row.type} or its "
+                f"reply needs; no request was sent: leave the block before you ask"
+            )
         self._run = asking if (asking := ASKING.get()) is not None and not asking.is_over() else None
         if self._run is not None:
             self._run.names.append(ASK + self.id)  # first, so that a timeout either sees the request or prevents it

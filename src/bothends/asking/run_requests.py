@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from bothends.stores import Store
 from bothends.stores.rows import EffectKey
 
-__all__ = ["ASKING", "RunRequests"]
+__all__ = ["ASKING", "BLOCKS", "RunRequests"]
 
 
 @dataclass(eq=False)
@@ -33,3 +33,6 @@ class RunRequests:
 
 ASKING: ContextVar[RunRequests | None] = ContextVar("bothends_asking", default=None)
 """Is None within a call of ``ctx.once``, which records the outcome of all that it sends."""
+BLOCKS: ContextVar[Callable[[str, str], bool] | None] = ContextVar("bothends_blocks", default=None)
+"""Is set within ``ctx.reading()``. Gets the type of a command and the topic of its reply, and returns whether one of the two
+would wait for the connection of that block."""

@@ -183,7 +183,7 @@ def _storable(value: object) -> object:
     if value is None:
         return None
     try:
-        text = json.dumps(normalize_json(value))
+        text = json.dumps(normalize_json(value), ensure_ascii=False)
         if len(text) > _VALUE_MAX:
             raise ValueError(f"it has {len(text):,} characters as JSON, and the limit is {_VALUE_MAX:,}")
         return json.loads(text)

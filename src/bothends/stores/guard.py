@@ -181,6 +181,13 @@ class Guard:
         """Returns whether a driver that wraps this connection has let go of it, because a handler tried to close it."""
         return False
 
+    def is_busy(self) -> bool:
+        """Returns whether a driver's own thread has statements to run. ``move`` must then wait for ``wait_until_idle``."""
+        return False
+
+    async def wait_until_idle(self) -> None:
+        """Waits for these statements, and interrupts them once the run is ``overdue``."""
+
     def discard(self) -> None:
         """Closes what is left after the driver was closed."""
 

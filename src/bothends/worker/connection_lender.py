@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from bothends.core.connection_loans import Budget, Lending, Loan, Need, State, budget
 from bothends.handling.running.runner_connections import LendableConnection
+from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
 from bothends.telemetry import logs
 
@@ -50,23 +51,26 @@ class ConnectionLender:
         self._connections_per_run = 1
         self._server: str | None = None
         self._worker_count = 0
+        self._borrowers: list[Consumer] = []
         self._kinds: set[Hashable] = set()
         self._pending_closes: set[concurrent.futures.Future[None]] = set()
 
     # Workers
 
-    def add_worker(self, setting: int | None, each: int = 1) -> None:
-        """Notes a worker, with its setting ``connections``. The smallest of them applies, and the largest ``each`` of
-        ``budget``."""
+    def add_worker(self, borrower: Consumer | None, setting: int | None, each: int = 1) -> None:
+        """Notes a worker, with its consumer if that borrows, and its setting ``connections``. The smallest setting applies,
+        and the largest ``each`` of ``budget``."""
         with self._lock:
+            self._borrowers += [borrower] if borrower else []
             self._connections_per_run = max(self._connections_per_run, each)
             self._worker_count += 1
             self._configured_max = min(filter(None, (setting, self._configured_max)), default=None)
 
-    def remove_worker(self) -> None:
+    def remove_worker(self, consumer: Consumer) -> None:
         """Closes the idle connections with the last worker, and later those that come back."""
         with self._lock:
             self._worker_count -= 1
+            self._borrowers = [one for one in self._borrowers if one is not consumer]
             is_last = not self._worker_count
             if is_last:
                 self._lending.close_idle()
@@ -84,6 +88,12 @@ class ConnectionLender:
             is_new = kind not in self._kinds
             self._kinds.add(kind)
             return is_new
+
+    def blocked_by(self, consumer: Consumer) -> Sequence[Consumer]:
+        """Returns the consumers that get no connection while ``consumer`` has one."""
+        with self._lock:
+            has_only_one = self._lending.budget.most == 1 and any(one is consumer for one in self._borrowers)
+            return tuple(self._borrowers) if has_only_one else ()
 
     # For the heartbeat thread
 

@@ -10,6 +10,7 @@ from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
 from bothends.handling.transactions.commands import Exclusive, Lapse, Released, Turn
 from bothends.handling.transactions.delivery import Delivery
+from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
 from bothends.stores.guard import Guard
 from bothends.stores.rows import EffectKey
@@ -51,6 +52,9 @@ class SlotPermit(Permit):
         self.session = yield from self._config.store.sessions.open(driver, self._config.lease_s)
         self.server = yield from self._config.store.sessions.server()
         self.note_borrowed_connection(guard, self.session, self.server)
+
+    def blocked_consumers(self) -> Sequence[Consumer]:
+        return self._shared.host.lender.blocked_by(self._config.consumer)
 
     def note_borrowed_connection(self, guard: Guard, session: Session | None, server: str) -> None:
         """Notes that the runner has this connection now. Raises StoreUnavailable if it must not use it."""

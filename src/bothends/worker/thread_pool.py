@@ -15,7 +15,7 @@ from bothends.core.connection_loans import WITH_DJANGO
 from bothends.handling.transactions.delivery import log_fields
 from bothends.system import deadline
 from bothends.telemetry import logs
-from bothends.worker.connection_borrower import connection_kind_of
+from bothends.worker.connection_borrower import borrows_connections, connection_kind_of
 from bothends.worker.handler_thread import HandlerThread, PoolThread
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.loop_thread import LoopThread
@@ -60,7 +60,8 @@ class ThreadPool:
         """``connections`` is the setting."""
         shared = self._shared
         config = self._shared.config
-        shared.host.lender.add_worker(connections, 1 if config.consumer.service.orm is None else WITH_DJANGO)
+        borrower = config.consumer if borrows_connections(shared) else None
+        shared.host.lender.add_worker(borrower, connections, 1 if config.consumer.service.orm is None else WITH_DJANGO)
         has_use = bool(config.consumer.topics) and config.store.dialect.has_server
         connects = has_use and shared.host.lender.is_first_of_kind(connection_kind_of(config.consumer))
         with shared.in_flight_lock as in_flight:
@@ -72,7 +73,7 @@ class ThreadPool:
                 )
 
     def close(self) -> None:
-        self._shared.host.lender.remove_worker()
+        self._shared.host.lender.remove_worker(self._shared.config.consumer)
 
     @property
     def error(self) -> BaseException | None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, cast
 
-from bothends.contexts import AsyncBatchContext
+from bothends.contexts import RUNNING, AsyncBatchContext
 from bothends.core.consuming import HandlerTimeout
 from bothends.errors import Permanent, RetryAfter, Transient
 from bothends.handling.running.context_variables import create_run_context
@@ -160,11 +160,17 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
 
     async def _call_and_finish(self, call: Callable[[], Any], orm: Orm) -> None:
         try:
-            await call()
+            try:
+                await call()
+            finally:
+                end_if_forked(self.process)
+            if (finishing := orm.finish()) is not None:
+                await finishing
         finally:
-            end_if_forked(self.process)
-        if (finishing := orm.finish()) is not None:
-            await finishing
+            if self.attached is not None and self.attached.guard.is_busy():  # for a task that the handler has left running
+                if (scope := RUNNING.get()) is not None:
+                    scope.over = True  # so that the task sends no further statement
+                await self.attached.guard.wait_until_idle()
 
     def _bind_guard(self, guard: Guard) -> None:
         guard.overdue = self._is_overdue

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Protocol, cast
 
 from msgspec.structs import asdict
 
-from bothends.asking.run_requests import ASKING, RunRequests
+from bothends.asking.run_requests import ASKING, BLOCKS, RunRequests
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
 from bothends.codecs.timer_calls import TimerCall
 from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
@@ -428,13 +428,19 @@ class EffectsScope(HandlerScope):
         for statement in self.runner.config.store.dialect.begin_reading:
             yield partial(self._attached.connection.execute, statement)
         self._is_reading = True
+        BLOCKS.set(self._blocks_request)
         yield self._attached.orm.enter
         return self._attached.orm.given(self._attached.connection.driver)
+
+    def _blocks_request(self, command: str, reply_to: str) -> bool:
+        blocked = self.runner.permit.blocked_consumers() if self._is_reading else ()  # a task may outlive the block
+        return any(command in one.handlers or (one.built_in and reply_to in one.topics) for one in blocked)
 
     def _end_read_transaction(self) -> Calls[None]:
         """Ends the transaction of ``ctx.reading()``, even if it is cancelled meanwhile. If that fails, the connection is never
         lent again: it may be read-only still, or known to the ORM."""
         self._is_reading = False
+        BLOCKS.set(None)
         try:
             yield from self._roll_back_read_transaction()
         except BaseException:

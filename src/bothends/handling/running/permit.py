@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 from bothends.handling.transactions.commands import Exclusive, Lapse, Turn
 from bothends.handling.transactions.delivery import Delivery
+from bothends.service import Consumer
 from bothends.stores.guard import Guard
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Steps
@@ -25,6 +26,10 @@ class Permit:
 
     def disconnected(self) -> None:
         """Notes that the runner closes its connection."""
+
+    def blocked_consumers(self) -> Sequence[Consumer]:
+        """Returns the consumers of this process that cannot get a connection while this runner has one."""
+        return ()
 
     def may_begin(self) -> bool:
         """Returns False if no more handlers may be called, as when a partition of the work was taken away."""

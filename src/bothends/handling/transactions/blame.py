@@ -9,7 +9,7 @@ from functools import partial
 
 from bothends.core.backoff import Backoff
 from bothends.core.consuming import describe_error, judge, judge_crash
-from bothends.errors import StoreUnavailable
+from bothends.errors import Permanent, StoreUnavailable
 from bothends.handling.transactions.commands import (
     Commands,
     Pause,
@@ -121,6 +121,14 @@ class Blame:
                 delivery,
                 StoreUnavailable("the run was undone, or its COMMIT got no answer; with at_most_once nothing is run twice"),
             )
+
+    def fail_if_begun_elsewhere(self, delivery: Delivery, *, is_suspect: bool) -> None:
+        """With ``at_most_once``, a run that an earlier work has left unfinished counts as failed. A parked message has that in
+        its row. Of a copy from the broker, only the start marker tells."""
+        has_begun = is_suspect if delivery.stored is None else delivery.stored.crashes > 0
+        if self._config.consumer.at_most_once and has_begun and delivery.is_runnable:
+            text = "a worker has begun this message, and has not finished it; with at_most_once nothing is run twice"
+            self._count_failed_attempt(delivery, Permanent(text, reason="worker_lost"))
 
     def count_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:
         """Charges a message with the deaths of this process while it ran alone. After too many it is dead without another

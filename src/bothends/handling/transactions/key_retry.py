@@ -148,6 +148,8 @@ class KeyRetry(HandlerTransaction):
         yield Control.FENCE
         # One that must not run may block the key, so it is settled alone. A gate may have found that only now.
         part = list(takewhile(lambda delivery: delivery.is_runnable, part)) or part[:1]
+        if self.config.consumer.at_most_once and part[0].is_runnable:
+            yield from execute_bookkeeping(self._count_crash_in_advance(part[0]))
         settled = _KeyWrites()
         transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked(part))
         runs: list[Delivery] = []
@@ -166,6 +168,14 @@ class KeyRetry(HandlerTransaction):
                 self.inbox.put_back(self.config.number, [delivery.name for delivery in left])
             )
         yield from self._write_and_commit(part, settled, transaction)
+
+    def _count_crash_in_advance(self, delivery: Delivery) -> Commands[None]:
+        """Does for a parked message what the early acknowledgement does for a record: whoever reads it next does not run it."""
+        assert delivery.stored is not None
+        if not (yield from begin_with(self.inbox.hold(self.config.number, self.lease))):
+            raise Released("another worker has the key")
+        yield from self.inbox.postpone(self.config.number, delivery.stored._replace(crashes=1))
+        yield Control.COMMIT
 
     def _begin_and_take_parked(self, part: Sequence[Delivery]) -> Commands[tuple[str, set[Delivery]]]:
         """Begins the transaction, and takes the messages that are still parked; any other one was settled meanwhile.

@@ -225,6 +225,7 @@ class HandlerTransaction(ABC):
         if suspect is not None:
             yield from self._judge_suspect(head, suspect)
             head.doubtful_runs += 1  # the start marker that shows the earlier run is deleted with this one's outcome
+        self.blame.fail_if_begun_elsewhere(head, is_suspect=suspect is not None)
         yield from execute_bookkeeping(skip_needless_runs(self.config, part))
         on_dead = self.calls.on_dead = head.on_dead
         if any(may_call_user_code(delivery) for delivery in part):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import threading
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any
@@ -74,6 +73,8 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         self._wrapper: Any = None
         """aiosqlite's connection, if handlers get that."""
         self._was_open = False
+        self._wrapper_calls = 0
+        """The calls that aiosqlite's thread has not finished."""
 
     @property
     def in_transaction(self) -> bool:
@@ -92,22 +93,31 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         if driver is self:
             return
         self._wrapper = driver
-        execute = driver._execute
+        execute = self._execute_unchecked = driver._execute
 
         async def checked(*arguments: Any, **options: Any) -> Any:
             self.check_caller()
+            self._wrapper_calls += 1
             try:
                 return await execute(*arguments, **options)
             except asyncio.CancelledError as error:
-                await self._await_cancelled_statement(execute)
+                await self.wait_until_idle()
                 self.raised = error
                 raise
+            finally:
+                self._wrapper_calls -= 1
 
         driver._execute = checked
 
-    async def _await_cancelled_statement(self, execute: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
-        """Waits for a statement whose caller was cancelled, since aiosqlite's thread goes on with it. An interruption can roll
+    def is_busy(self) -> bool:
+        """Setting an authorizer waits for the running statement with the interpreter's lock. If the statement calls Python,
+        the process hangs."""
+        return self._wrapper_calls > 0
+
+    async def wait_until_idle(self) -> None:
+        """aiosqlite's thread goes on with a statement whose caller was cancelled or left behind. An interruption can roll
         the transaction back, so the statement gets one only when the run is ``overdue``."""
+        execute = self._execute_unchecked
         ended = asyncio.ensure_future(execute(lambda: None))
         interrupted = False
         while not ended.done():
