@@ -1,6 +1,7 @@
 """Brokers whose operators have changed a default. Cases that need a RabbitMQ node are in ``cli/test_rabbitmq_node.py``."""
 
 from contextlib import closing, suppress
+from functools import partial
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Message
@@ -10,6 +11,7 @@ from pika.exceptions import ChannelClosedByBroker
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.rabbitmq.reading import StreamReader
+from bothends.brokers.time_limit import poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.testing.conformance.members import Reader, publish, reports_of
 from bothends.testing.conformance.queue_brokers import Taker
@@ -107,7 +109,13 @@ def test_channel_max_is_named_and_partitions_that_were_given_away_free_their_cha
             with suppress(PublishError):  # a channel is free only when the server has answered its close
                 return read_all()
 
+        def polls(number):
+            with suppress(PublishError), poll_limit(0.0):
+                return records.read(Partition(stream, number), 0, 1) == []
+
         until(has_room)
+        for number in range(6):
+            until(partial(polls, number))
 
 
 def test_the_last_messages_of_an_idle_stream_are_acknowledged(rabbitmq, stream, monkeypatch):

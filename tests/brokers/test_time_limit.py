@@ -1,4 +1,4 @@
-"""Servers that are slow or silent: one poll has one limit, however many requests it needs.
+"""Servers that are slow or silent: a poll ends soon, and finishes the work that it has begun.
 
 The clock is the tests' own wherever time adds up, so that no figure depends on this machine.
 """
@@ -8,10 +8,12 @@ from __future__ import annotations
 import itertools
 import socket
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
+from urllib.parse import urlsplit
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
@@ -27,10 +29,12 @@ from bothends.brokers.kafka.positions import Positions, committed
 from bothends.brokers.log import subscription
 from bothends.brokers.memory import MemoryBroker, MemoryLog
 from bothends.brokers.queue import subscription as queue_subscription
-from bothends.brokers.rabbitmq import queues
+from bothends.brokers.rabbitmq import queues, reading
+from bothends.brokers.rabbitmq import records as rabbit_records
 from bothends.brokers.time_limit import poll_limit, time_left
+from bothends.demo.proxies import Address, Proxies
 from bothends.errors import Blame, PublishError
-from bothends.message import Record
+from bothends.message import Record, RecordPosition
 from bothends.runtime.supervisor import SILENCE_S
 from bothends.testing.conformance.members import Reader, publish
 from tests.brokers.patience import LONG_S, returned
@@ -164,21 +168,86 @@ def test_a_position_is_stored_within_a_second(clock: Clock, topic_prefix: str) -
     assert kafka.subscription.STORE_EVERY_S == subscription.STORE_EVERY_S
 
 
+# Slow answers cost no work
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.parametrize(
+    "service",
+    [
+        pytest.param(fixture, marks=pytest.mark.needs(needs))
+        for fixture, needs in [("amqp_url", "amqp"), ("redis_url", "redis"), ("pg_database", "postgresql")]
+    ],
+)
+def test_a_read_succeeds_after_earlier_answers_have_used_up_the_poll(
+    service: str, request: pytest.FixtureRequest, clock: Clock, topic_prefix: str
+) -> None:
+    """A request that times out closes its connection. Each poll would then start over, and fail in the same way."""
+    there, topic = urlsplit(request.getfixturevalue(service)), f"{topic_prefix}t"
+    with ExitStack() as stack:
+        near = stack.enter_context(closing(open_broker(there.geturl())))
+        near.create_topic(topic, 1)
+        stack.callback(near.delete_topic, topic)
+        publish(near, [Outgoing(topic, b"k", b"v", [])])
+        proxies = stack.enter_context(closing(Proxies({"broker": Address(str(there.hostname), there.port or 0)})))
+        proxies.delay("broker", 0.01)
+        netloc = there.netloc.replace(f"{there.hostname}:{there.port}", "{}:{}".format(*proxies.addresses["broker"]))
+        far: Any = stack.enter_context(closing(open_broker(there._replace(netloc=netloc).geturl())))
+        records = stack.enter_context(closing(far.open_records()))
+        with poll_limit(0.0):
+            clock.sleep(LONG_S)
+            assert [record.value for record in records.read(Partition(topic, 0), 0, 1)] == [b"v"]
+
+
+@pytest.mark.usefixtures("patient")
+def test_a_slow_consumer_of_rabbitmq_opens_each_stream_once(
+    amqp_url: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its handlers take so long that each partition seems unused before it is read again."""
+    monkeypatch.setattr(rabbit_records, "_UNUSED_S", 0.0)
+    broker: Any = open_broker(amqp_url)
+    topic = f"{topic_prefix}t"
+    with ExitStack() as stack:
+        stack.enter_context(closing(broker)).create_topic(topic, 2)
+        stack.callback(broker.delete_topic, topic)
+        records = stack.enter_context(closing(broker.open_records()))
+        opened = stack.enter_context(patch.object(rabbit_records, "StreamReader", wraps=reading.StreamReader))
+        with poll_limit(0.0):
+            for number in (0, 1, 0, 1):
+                records.read(Partition(topic, number), 0, 1)
+        assert opened.call_count == 2
+
+
+def test_a_stream_that_sends_slowly_delivers_what_has_arrived(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Closing it would drop these messages, and the next reader would get no further."""
+    monkeypatch.setattr(reading, "ANSWER_S", 0.0)
+    monkeypatch.setattr(reading, "ends_of", lambda *_: [(0, 100)])
+    reader = reading.StreamReader(Mock(), Partition("t", 0), 0, "log", reading.Arrivals())
+    reader._add(1, record := Record(RecordPosition("t", 0, 0), b"k", b"v", [], 0))
+    assert reader.read(50) == [record]
+    with pytest.raises(PublishError, match="sent nothing"):
+        reader.read(50)
+
+
 # Kafka
 
 
-def test_a_kafka_member_finds_its_first_positions_within_the_limit(clock: Clock) -> None:
-    """Another member has partition 0 and stores nothing; and the broker answers each request at the last moment."""
+def test_a_kafka_member_finds_the_first_positions_of_many_topics_in_one_poll(clock: Clock) -> None:
+    """Another member has each partition 0 and stores nothing. It is awaited once, and not for each topic."""
+    requests = itertools.count(1)
 
     def late(timeout: float) -> None:
-        clock.now_s += timeout * 0.9
+        if timeout < 0.1:
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
+        clock.now_s += 0.1
+        next(requests)
 
     stored: list[TopicPartition] = []
 
     class Client:
         def committed(self, asked: list[TopicPartition], timeout: float) -> list[TopicPartition]:
             late(timeout)
-            return stored or asked
+            return [next((one for one in stored if one == other), other) for other in asked]
 
         def offsets_for_times(self, asked: list[TopicPartition], timeout: float) -> list[TopicPartition]:
             late(timeout)
@@ -188,11 +257,11 @@ def test_a_kafka_member_finds_its_first_positions_within_the_limit(clock: Clock)
             stored.extend(offsets)
 
     client: Any = Client()
-    began_s = clock.now_s
+    given = [Partition(f"t{number}", 7) for number in range(20)]
     with poll_limit(0.1):
-        found = Positions(client, {}, "g", None).starting([Partition("t", 7)], StartAt("latest"), {"t": 200})
-    assert list(found) == [Partition("t", 7)]
-    assert clock.now_s - began_s < SILENCE_S
+        found = Positions(client, {}, "g", None).starting(given, StartAt("latest"), {one.topic: 8 for one in given})
+    assert list(found) == given
+    assert next(requests) < 6 * len(given)
 
 
 def test_kafka_requests_that_are_repeated_share_one_limit(clock: Clock) -> None:

@@ -1,7 +1,10 @@
-"""Limits the time that all requests of one poll take together.
+"""Keeps a poll short when the broker is slow or silent.
 
-While a poll hangs, the worker acknowledges nothing, replaces no stuck handler and cannot stop. One request may take
-seconds, and a poll can need many. So subscriptions poll inside ``poll_limit``, and adapters wait for each answer ``time_left``.
+While a poll hangs, the worker acknowledges nothing, replaces no stuck handler and cannot stop. So subscriptions poll inside
+``poll_limit``, adapters wait ``time_left`` for each answer, and a late poll turns to no other partition (``may_begin``).
+
+Work that has begun is finished, as long as the broker answers. A request never gets just the rest of the poll's time: its
+timeout would close the connection, and the next poll would have even more to do in the same time.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from contextvars import ContextVar
 __all__ = ["POLL_S", "is_polling", "may_begin", "poll_limit", "time_left"]
 
 POLL_S = 3.0
-"""Seconds that a poll may last beyond its own timeout, to end the requests that it has begun."""
+"""Seconds for which a poll waits for one answer at most."""
 _BEGIN_S = 0.5
 """Seconds beyond its own timeout in which a poll still turns to another partition. The next poll goes on there."""
 _LEAST_S = 0.01
@@ -25,10 +28,9 @@ _ends_at: ContextVar[float] = ContextVar("bothends_poll_ends_at", default=math.i
 
 @contextmanager
 def poll_limit(timeout_s: float) -> Iterator[float]:
-    """Limits all requests of this thread until the block ends. Yields the time of the monotonic clock when ``timeout_s`` is
-    over."""
+    """Marks this thread as polling until the block ends. Yields the time of the monotonic clock when ``timeout_s`` is over."""
     deadline = time.monotonic() + timeout_s
-    before = _ends_at.set(deadline + POLL_S)
+    before = _ends_at.set(deadline)
     try:
         yield deadline
     finally:
@@ -36,8 +38,8 @@ def poll_limit(timeout_s: float) -> Iterator[float]:
 
 
 def time_left(most_s: float) -> float:
-    """Returns how many seconds to wait for the next answer: ``most_s``, or less near the end of a poll."""
-    return max(_LEAST_S, min(most_s, _ends_at.get() - time.monotonic()))
+    """Returns how many seconds to wait for the next answer: ``most_s``, but at most ``POLL_S`` within a poll."""
+    return max(_LEAST_S, min(most_s, POLL_S) if is_polling() else most_s)
 
 
 def is_polling() -> bool:
@@ -46,4 +48,4 @@ def is_polling() -> bool:
 
 def may_begin() -> bool:
     """Returns whether a poll has time for another partition."""
-    return time.monotonic() < _ends_at.get() - POLL_S + _BEGIN_S
+    return time.monotonic() < _ends_at.get() + _BEGIN_S

@@ -258,13 +258,15 @@ class Positions:
             by_topic[partition.topic].append(partition)
             if stored.offset >= 0:
                 known.add(partition.topic)
+        deadline = time.monotonic() + time_left(_OTHERS_S) / 2
         for topic, missing in by_topic.items():
-            found |= self._start_topic(topic, counts.get(topic, 0), missing, StartAt() if topic in known else start)
+            found |= self._start_topic(topic, counts.get(topic, 0), missing, StartAt() if topic in known else start, deadline)
         return found
 
-    def _start_topic(self, topic: str, count: int, missing: list[Partition], start: StartAt) -> dict[Partition, int]:
+    def _start_topic(
+        self, topic: str, count: int, missing: list[Partition], start: StartAt, deadline: float
+    ) -> dict[Partition, int]:
         partitions = [Partition(topic, number) for number in range(count)] or missing
-        deadline = time.monotonic() + time_left(_OTHERS_S) / 2
         while True:
             stored = {
                 partition: one.offset for partition, one in self._stored(partitions).items() if self._lies_here(topic, one)

@@ -225,7 +225,7 @@ class StreamReader(Receiver):
 
         if missing() <= 0:
             return
-        if not self._arrivals.until(missing, ANSWER_S):
+        if not self._arrivals.until(missing, ANSWER_S) and not self._arrived:
             self.close()
             raise unavailable(f"stream {stream(*self._partition)} sent nothing within {ANSWER_S:g} s")
         self._arrivals.wake()  # this wait may have used up the news that another stream has ended

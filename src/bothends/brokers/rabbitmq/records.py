@@ -20,6 +20,7 @@ from bothends.brokers.rabbitmq.publishing import ConfirmedChannel
 from bothends.brokers.rabbitmq.reading import Arrivals, StreamReader, ends_of
 from bothends.brokers.rabbitmq.seals import Seals
 from bothends.brokers.rabbitmq.topics import Notes, Retention, Topics, decoded, refusal_of, unless_denied
+from bothends.brokers.time_limit import is_polling
 from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record
@@ -30,7 +31,8 @@ _DECLARE_S = 30.0
 _PING = f"{GROUP}.ping"
 """An exchange that leads to no queue."""
 _UNUSED_S = 10.0
-"""Seconds after which a partition that is not read gives up its channel, when another needs one."""
+"""Seconds after which a partition that is not read may lose its reader, and the messages that were fetched ahead. A busy
+consumer needs longer for one round of its partitions, so polls close readers only when the connection has no channel left."""
 _TOO_LARGE = re.compile(r"message size \d+ is larger than (?:configured )?max size (\d+)")
 
 
@@ -43,6 +45,11 @@ class _Session:
     seals: Seals
     readers: dict[Partition, StreamReader] = field(default_factory=dict)
     publishing: ConfirmedChannel | None = None
+
+    def close_unused_readers(self) -> None:
+        unused_s = time.monotonic() - _UNUSED_S
+        for partition in [partition for partition, reader in self.readers.items() if reader.read_at_s <= unused_s]:
+            self.readers.pop(partition).close()
 
 
 class RabbitRecords:
@@ -155,14 +162,23 @@ class RabbitRecords:
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
         session = self._session()
+        try:
+            return self._read(session, partition, offset, max_records, log)
+        except PublishError as error:
+            if error.reason == "refused":  # no channel is left
+                session.close_unused_readers()
+            raise
+
+    def _read(self, session: _Session, partition: Partition, offset: int, max_records: int, log: str | None) -> list[Record]:
         topic = session.topics.find(partition.topic)
         if topic is None or log not in (None, topic.id):
             return []
         reader = session.readers.get(partition)
         if reader is None or not reader.is_open or (reader.next, reader.log) != (offset, topic.id):
-            unused_s = time.monotonic() - _UNUSED_S
-            for other in [other for other, one in session.readers.items() if one is reader or one.read_at_s <= unused_s]:
-                session.readers.pop(other).close()
+            if reader is not None:
+                session.readers.pop(partition).close()
+            if not is_polling():
+                session.close_unused_readers()
             reader = StreamReader(session.connection, partition, offset, topic.id, self._arrivals)
             session.readers[partition] = reader
         return reader.read(max_records)

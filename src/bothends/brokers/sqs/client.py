@@ -26,7 +26,6 @@ __all__ = ["PATIENT_S", "Account", "Clients", "error_of", "unavailable"]
 QUICK_S, PATIENT_S = 2.0, 10.0
 """Seconds to wait for an answer: on the poll thread, and elsewhere."""
 _CONNECT_S = 2.0
-_LEAST_S = 0.1
 _CREDENTIALS = frozenset(
     {
         "InvalidClientTokenId",
@@ -118,8 +117,6 @@ class Clients:
         """Makes one request, such as ``sqs.get_queue_url``. ``about`` names its topic or queue in errors."""
         service, _, method = action.partition(".")
         client = self._client(service, timeout_s)
-        if time_left(timeout_s) < _LEAST_S:
-            raise unavailable(f"{about}: earlier answers took too long")
         try:
             answer: dict[str, Any] = getattr(client, method)(**parameters)
         except ClientError as error:

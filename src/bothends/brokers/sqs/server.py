@@ -19,7 +19,7 @@ from bothends.brokers.sqs.layout import queue_name, topic_name
 from bothends.brokers.sqs.messages import BYTES_MAX
 from bothends.brokers.sqs.policy import judge, with_statement
 from bothends.brokers.sqs.traffic import BATCH_MAX, SqsQueue
-from bothends.brokers.time_limit import time_left
+from bothends.brokers.time_limit import is_polling
 from bothends.core.risks import Risk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
@@ -222,7 +222,7 @@ class SqsServer:
 
     def _oldest_s(self, name: str, risks: list[Risk]) -> float | None:
         """Only CloudWatch knows this age, some minutes late. A poll, which has a time limit, does not need it."""
-        if time_left(math.inf) < math.inf:
+        if is_polling():
             return None
         now = datetime.now(UTC)
         try:
