@@ -22,6 +22,7 @@ from bothends.brokers.log.log import Records
 from bothends.brokers.rabbitmq.connection import RabbitConnection
 from bothends.brokers.rabbitmq.reading import Arrivals, StreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import Notes, refusal_of
+from bothends.brokers.time_limit import poll_limit
 from bothends.codecs.cloudevents import from_record
 from bothends.demo.proxies import Address, Proxies
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
@@ -227,6 +228,26 @@ def test_a_note_that_does_not_arrive_costs_no_event(
         rabbitmq.create_topic(topic, asked)
     assert rabbitmq.topic(topic).partitions == 3
     assert values(log_of(rabbitmq, topic)) == values(left) != []
+
+
+def test_a_known_topic_does_not_seem_deleted_when_its_note_comes_late(
+    topic: str, records: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its consumers would lose their partitions, and repeat what they were handling."""
+    known = records.topic(topic)
+    records._last.topics.forget(topic)  # as after a while: it asks anew
+    with monkeypatch.context() as late:
+        late.setattr(Notes, "read", lambda *_: None)
+        assert records.topic(topic) == known is not None
+
+
+def test_a_poll_checks_a_known_topic_with_one_request(topic: str, records: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    known, session, asked = records.topic(topic), records._last, list[str]()
+    ask = session.connection.ask
+    monkeypatch.setattr(session.connection, "ask", lambda *given, **options: asked.append(given[1]) or ask(*given, **options))
+    session.topics.forget(topic)  # as after a while: it asks anew
+    with poll_limit(0.0):
+        assert (records.topic(topic), asked) == (known, ["queue_declare"])
 
 
 def test_a_note_that_comes_late_is_not_replaced(

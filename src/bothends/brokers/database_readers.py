@@ -57,7 +57,7 @@ class Readers:
 
     @contextmanager
     def lent(self, user: object, timeout_s: float | None = None) -> Iterator[LogTables]:
-        """Raises PublishError if none is free within ``timeout_s``, or within the time of the caller's poll."""
+        """Raises PublishError if none is free within ``timeout_s``, or sooner if the caller is polling."""
         tables = self._borrow(user, _WAIT_S if timeout_s is None else timeout_s)
         try:
             yield tables

@@ -161,7 +161,7 @@ class _Queues:
 
 
 class _Reader(Receiver):
-    """Implements ``contract.Reader``. ``take`` waits for the server, within the poll's limit, at the queue's begin and end,
+    """Implements ``contract.Reader``. ``take`` waits for the server at the queue's begin and end,
     and when it changes the prefetch count. That count follows what the worker wants, since a quorum queue counts deliveries."""
 
     def __init__(

@@ -28,7 +28,7 @@ from bothends.brokers.log.log import Topic
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.messages import PARTITION, stream
 from bothends.brokers.rabbitmq.seals import seal_of
-from bothends.brokers.time_limit import time_left
+from bothends.brokers.time_limit import is_polling, time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
 __all__ = ["Notes", "Retention", "Topics", "decoded", "refusal_of", "stream", "unless_denied"]
@@ -284,11 +284,18 @@ class Topics:
 
     def find(self, name: str) -> Topic | None:
         """Returns the topic. An incomplete one counts as missing: if another program has bound a queue, the server
-        confirms messages that reach none of the topic's streams."""
+        confirms messages that reach none of the topic's streams.
+
+        A poll only asks whether a known topic still exists. The ``Lookout`` checks its parts, once for all members."""
         topic = self._known.get(name)
         if topic is None or time.monotonic() >= self._check_at.get(name, 0.0):
+            if topic is not None and is_polling() and self._notes.exists(f"{name}.about"):
+                self._check_at[name] = time.monotonic() + _CHECK_S
+                return self._known.get(name)
             self.forget(name)
             topic = self._read(name)
+            if topic is None and name in self._known and self._notes.exists(f"{name}.about"):  # its message is only late
+                topic = self._known.get(name)
             if topic is None or self._missing(name, topic.partitions) or self._unsealed(name, topic):
                 return None
             self._check_at[name] = time.monotonic() + _CHECK_S

@@ -56,7 +56,7 @@ def fields_of(answer: list[Any]) -> dict[bytes, Any]:
 
 
 class _InTime:
-    """Extends a connection of redis-py: connecting and each answer take at most the time that the poll has left."""
+    """Extends a connection of redis-py: connecting and each answer take at most ``time_left``."""
 
     _sock: Any
     socket_timeout: Any
