@@ -20,6 +20,7 @@ from bothends.brokers import open_broker
 from bothends.handling.transactions.job_runs import plan
 from bothends.repairs.audit import Actor
 from bothends.repairs.redrive import redrive
+from bothends.stores.common.sequences import JOB, SequenceSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
 from tests.waiting import HANG_S, until
@@ -116,6 +117,63 @@ def test_a_failing_run_delays_the_next_until_it_is_dead_and_can_be_redriven(desk
     desk.run(redrive(desk.store.admin, desk.rows("id", "dead_letters")[0][0], Actor("anna", "mended")))
     desk.retry_keys()
     assert hours(desk) == [4, 2]
+
+
+def release(desk: Desk, *at_hours: float, **options: Any) -> None:
+    """Starts a worker with this schedule at the first of the hours, and lets it do all that is due at each."""
+    declare(desk, lambda run, ctx: desk.note(ctx), **{"every": None} | options)
+    for hour in at_hours:
+        while True:
+            plan(desk.config, desk.connection, int(hour * 3600), started_s=int(at_hours[0] * 3600))
+            if not desk.retry_keys():
+                break
+
+
+def hours_since_1970(desk: Desk) -> list[float]:
+    return [datetime.fromisoformat(id).timestamp() / 3600 for id in desk.effects()]
+
+
+def test_a_changed_schedule_holds_from_its_start_and_so_does_a_rollback(desk: Desk) -> None:
+    release(desk, 1, 13, cron="0 13 * * *")
+    release(desk, 24 + 12, 24 + 13, 24 + 16, cron="0 16 * * *")
+    release(desk, 48 + 12, 48 + 14, cron="0 16 * * *", timezone="Europe/Helsinki")
+    release(desk, 72 + 12, 72 + 16, cron="0 16 * * *")
+    assert hours_since_1970(desk) == [13, 24 + 16, 48 + 14, 72 + 16]
+
+
+@pytest.mark.parametrize(("missed", "expected"), [("all", [10, 20, 30, 35, 36]), ("latest", [10, 30, 36]), ("skip", [10, 36])])
+def test_runs_that_the_earlier_schedule_has_missed_are_still_owed(desk: Desk, missed: str, expected: list[int]) -> None:
+    release(desk, 1, 10, every=10 * HOUR, missed=missed)
+    release(desk, 34.5, 36, every=HOUR, missed=missed)
+    assert hours_since_1970(desk) == expected
+
+
+def test_workers_with_two_schedules_take_no_runs_from_each_other(desk: Desk) -> None:
+    """The old worker restarts during the deployment, and then stops for good. Later the new one is away at its time."""
+    old, new = "0 13 * * *", "0 16 * * *"
+    release(desk, 1, 13, cron=old)
+    release(desk, 24 + 10, cron=new)
+    release(desk, 24 + 11, cron=old)
+    declare(desk, lambda run, ctx: desk.note(ctx), every=None, cron=new)
+    assert plan(desk.config, desk.connection, (24 + 12) * 3600, started_s=(24 + 10) * 3600)
+    release(desk, 24 + 17, cron=new)
+    assert hours_since_1970(desk) == [13, 24 + 16]
+
+
+@pytest.mark.parametrize(
+    ("before", "cron", "expected"),
+    [((1, 13), "0 16 * * *", [13]), ((1, 13), "0 13 * * *", [13, 37]), ((14,), "0 13 * * *", [37])],
+    ids=["changed", "unchanged", "before its first run"],
+)
+def test_a_schedule_that_was_not_recorded_is_judged_by_its_last_run(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, before: tuple[int, ...], cron: str, expected: list[int]
+) -> None:
+    release(desk, 0.5, cron="0 16 * * *")  # before a rollback
+    with monkeypatch.context() as as_in_0_3_0:
+        as_in_0_3_0.setattr(SequenceSteps, "advance_job", lambda self, number, at_s, _: self.advance(number, {JOB: at_s}))
+        release(desk, *before, cron="0 13 * * *")
+    release(desk, 24 + 14, cron=cron)
+    assert hours_since_1970(desk) == expected
 
 
 def test_a_clock_that_is_set_back_repeats_nothing(desk: Desk) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bothends.admin.status_types import JobStatus
 from bothends.core.schedule import Schedule
+from bothends.handling.transactions.job_runs import schedule_in_force
 from bothends.stores.common.sequences import SequenceSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
@@ -17,10 +18,11 @@ def job_status(admin: AdminSteps, name: str, schedule: Schedule) -> Steps[JobSta
     """Returns the planned times of the last successful run, of the open one, and of the next one."""
     row = by_name((yield from recorded(admin.table)), name)
     number = 0 if row is None else row.id
-    last_s, _, now_s = yield from SequenceSteps(admin).job(number)
+    job = yield from SequenceSteps(admin).job(number)
+    last_s, now_s = job.planned_s, job.now_s
     last_success = yield from consumer_counts.last_processed_id(admin, number)
     open_run, error = (yield from consumer_counts.first_parked(admin, number)) or (None, "")
-    next_s = schedule.after(last_s or now_s)
+    next_s = (yield from schedule_in_force(admin, number, schedule, job, now_s)).after(last_s or now_s)
     return {
         "schedule": schedule.text,
         "last_success": last_success,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from copy import copy
 from datetime import UTC, datetime, timedelta
 from typing import Literal
 from zoneinfo import ZoneInfo
@@ -49,7 +50,25 @@ class Schedule:
         self._missed = missed
         self._every_s = (every or _SECOND) // _SECOND
         self.text = f"every {every}" if cron is None else f"{cron} {timezone}"
+        self.key = f"every {self._every_s}" if cron is None else f"{timezone} {' '.join(cron.split())}"
+        """Names the planned times in the database. Later releases read it."""
+        self._earlier: Schedule | None = None
+        self._since_s = 0
         self.after(0)  # checks the expression
+
+    def replacing(self, key: str | None, since_s: int) -> Schedule:
+        """Returns a schedule with the times of the schedule ``key`` up to ``since_s``, and with this one's times after that.
+        It has no earlier times if ``key`` is None, or needs a package or time zone that is no longer installed."""
+        joined = copy(self)
+        joined._since_s = since_s
+        if key is not None:
+            first, _, rest = key.partition(" ")
+            every, cron, timezone = (int(rest) * _SECOND, None, "UTC") if first == "every" else (None, rest, first)
+            try:
+                joined._earlier = Schedule(self._name, every=every, cron=cron, timezone=timezone, missed=self._missed)
+            except (ConfigError, MissingExtra):
+                joined._earlier = None
+        return joined
 
     def local(self, time_s: int) -> datetime:
         """Returns a time in the job's time zone."""
@@ -57,6 +76,10 @@ class Schedule:
 
     def after(self, time_s: int) -> int:
         """Returns the first planned time after ``time_s``."""
+        if time_s < self._since_s:
+            if self._earlier is not None and (earlier_s := self._earlier.after(time_s)) <= self._since_s:
+                return earlier_s
+            time_s = self._since_s
         if self._cron is None:
             return (time_s // self._every_s + 1) * self._every_s
         try:

@@ -51,6 +51,8 @@ _HOURLY_COUNTS_S = 10.0
 _STALL_S = 15.0
 """Seconds for which a thread's work must fail before ``health`` is told, and between two such reports."""
 _STALL_TEXT_MAX = 500
+_RECORD_SCHEDULE_S = 60.0
+"""Seconds after which a worker records its job's schedule again, in case a worker of another release has replaced it."""
 _NEWER_S = 300.0
 """Seconds between two tries of events that were too new, if no partitions are assigned meanwhile."""
 _MEASURE_SHARE = 20
@@ -99,6 +101,7 @@ class Maintenance:
         self._lines = LineDuties(shared, room.for_waiting())
         self._last_poll_result: News | None = None
         """None before the first poll."""
+        self._started_s, self._plan_at = int(shared.clock.now_s()), 0.0
         self._is_cut_off = False
         self._backoff_until = self._lease_at = self._report_stalls_at = self._measure_at = self._retry_too_new_at = (
             self._counts_stored_at
@@ -449,7 +452,8 @@ class Maintenance:
         if room <= 0:
             return
         if must_plan:
-            plan(config, self._connection)
+            is_recorded = plan(config, self._connection, started_s=self._started_s)
+            self._plan_at = now + (_RECORD_SCHEDULE_S if is_recorded else _IDLE_S)
         due = self._execute_without_transaction(
             self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=room, claim_s=config.claim_s)
         )
@@ -461,7 +465,7 @@ class Maintenance:
     def _must_plan_job(self) -> bool:
         schedule = self._config.consumer.schedule
         news = self._last_poll_result
-        if schedule is None or news is None or not news.planned_s:
+        if schedule is None or news is None or not news.planned_s or time.monotonic() >= self._plan_at:
             return schedule is not None
         is_held = news.has_parked and news.due_s is None
         return not is_held and schedule.after(news.planned_s) <= self._shared.clock.now_s()

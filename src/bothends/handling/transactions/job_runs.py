@@ -5,62 +5,95 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from bothends.codecs.json import encode
+from bothends.core.schedule import Schedule
 from bothends.core.states import KeyState
 from bothends.events import describe
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import read
 from bothends.jobs import JobRun
 from bothends.message import Record, RecordPosition
-from bothends.stores.common.sequences import JOB
+from bothends.stores.common.sequences import JOB, JobState
 from bothends.stores.connection import Connection
+from bothends.stores.dialect import SqlTexts
 from bothends.stores.inbox_types import Entry
+from bothends.stores.operations.consumer_counts import last_processed_id
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
 
-__all__ = ["plan"]
+__all__ = ["plan", "schedule_in_force"]
 
 _JOB_RUNS_KEY = OrderingKey(JOB.topic, False, JOB.key.encode())
 """All runs of a job wait under this key, so its lease lets one worker at a time run them."""
 _log = logs.get("worker")
 
 
-def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = None) -> None:
-    """Plans at most one run, and none while another one is open. A test's ``now_s`` replaces the database's clock."""
-    schedule = config.consumer.schedule
+def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = None, *, started_s: int | None = None) -> bool:
+    """Plans at most one run, and none while another one is open. A test's ``now_s`` replaces the database's clock.
+
+    A changed schedule holds from ``started_s``, the start of this worker. Returns False while an earlier one is still recorded.
+    """
+    declared = config.consumer.schedule
     inbox = config.store.inbox
     sequences = config.store.sequences
-    assert schedule is not None
-    last_s, is_open, database_s = run(sequences.job(config.number), connection)
-    now_s = database_s if now_s is None else now_s
-    if last_s and (is_open or schedule.after(last_s) > now_s):
-        return
-    planned_s = schedule.due(last_s, now_s) if last_s else None
+    assert declared is not None
+    job = run(sequences.job(config.number), connection)
+    last_s, now_s = job.planned_s, job.now_s if now_s is None else now_s
+    is_recorded = job.schedule == declared.key
+    if last_s and (job.is_open or (is_recorded and declared.after(last_s) > now_s)):
+        return is_recorded
+    since_s = now_s if started_s is None else min(started_s, now_s)
+    schedule = run(schedule_in_force(config.store.admin, config.number, declared, job, since_s), connection)
+    first_s = schedule.after(last_s or now_s)
+    planned_s = schedule.due(last_s or now_s, now_s)
+    if planned_s is not None:
+        reached_s = planned_s
+    elif not last_s or first_s <= now_s:
+        reached_s = now_s
+    else:
+        reached_s = last_s if schedule is declared else max(last_s, since_s)
+    key = job.schedule if job.schedule is not None and schedule is not declared and reached_s < since_s else declared.key
     connection.begin()
     try:
         admitted = run(inbox.admit(config.number, (), lock_timeout_ms=None, lease_s=config.lease_s), connection)
         if run(sequences.lock(config.number, [JOB]), connection)[JOB] != last_s:
-            return  # another worker was faster
+            return False  # another worker was faster
         if planned_s is not None:
             run(_park_job_run(config, schedule.local(planned_s)), connection)
-        run(sequences.advance(config.number, {JOB: planned_s or now_s}), connection)
+        run(sequences.advance_job(config.number, reached_s, key), connection)
         run(inbox.check_commit(None, admitted.transaction, last=True), connection)
         connection.commit()
     finally:
         connection.rollback()
-    if last_s and (first_s := schedule.after(last_s)) != planned_s:
+    if first_s <= now_s and first_s != planned_s:
         _log.warning(
             "job_runs_missed",
             consumer=config.consumer.name,
             since=schedule.local(first_s).isoformat(),
             effect="they are skipped" if planned_s is None else "only the latest one runs",
         )
+    return key == declared.key
+
+
+def schedule_in_force(texts: SqlTexts, consumer: int, declared: Schedule, job: JobState, since_s: int) -> Steps[Schedule]:
+    """Returns ``declared`` itself unless the job had another schedule, which then holds up to ``since_s``. If none is recorded,
+    only a last run at a time that ``declared`` does not have shows a change."""
+    if job.schedule is not None:
+        return declared if job.schedule == declared.key else declared.replacing(job.schedule, since_s)
+    if not job.planned_s or declared.after(job.planned_s - 1) == job.planned_s:
+        return declared
+    has_run = (yield from last_processed_id(texts, consumer)) == _id_of(job.planned_s)
+    return declared.replacing(None, since_s) if has_run else declared
+
+
+def _id_of(planned_s: int) -> str:
+    return f"{datetime.fromtimestamp(planned_s, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _park_job_run(config: ConsumerConfig, planned: datetime) -> Steps[None]:
     inbox = config.store.inbox
     planned_s = int(planned.timestamp())
-    envelope = {"id": f"{planned.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}", "source": config.group, "type": describe(JobRun).type}
+    envelope = {"id": _id_of(planned_s), "source": config.group, "type": describe(JobRun).type}
     delivery = read(
         config.consumer,
         Record(

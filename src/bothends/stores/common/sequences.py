@@ -12,7 +12,7 @@ from bothends.stores.dialect import SqlTexts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["JOB", "Entity", "SequenceSteps", "after_absence", "may_be_parked", "wait_longer"]
+__all__ = ["JOB", "Entity", "JobState", "SequenceSteps", "after_absence", "may_be_parked", "wait_longer"]
 
 
 class Entity(NamedTuple):
@@ -30,6 +30,21 @@ class Entity(NamedTuple):
 
 JOB = Entity("(job)", "runs")
 """Its number is the time up to which a job is planned."""
+_SCHEDULE = "(schedule)"
+"""The topic of a job's one other row. Its key names a schedule, which counts only while its number equals that of ``JOB``:
+releases up to 0.3.0 plan runs without saying by which schedule."""
+
+
+class JobState(NamedTuple):
+    """Says how far a job has come. Times are Unix seconds."""
+
+    planned_s: int
+    """The time up to which it is planned; 0: never."""
+    schedule: str | None
+    """The key of the schedule that holds from then on; None if that is not known."""
+    is_open: bool
+    """Whether one of its runs is unfinished."""
+    now_s: int
 
 
 def _prefix(entity: Entity, version: int) -> str:
@@ -119,14 +134,30 @@ class SequenceSteps:
                 high=_prefix(entity, reached + 2).encode(),
             )
 
-    def job(self, consumer: int) -> Steps[tuple[int, bool, int]]:
-        """Alone, without a lock. Returns the time up to which a job is planned (0: never), whether one of its runs is open,
-        and the database's time. Times are Unix seconds."""
+    def job(self, consumer: int) -> Steps[JobState]:
+        """Alone, without a lock."""
         found = yield self._texts.sql(
             "select (select reached from {s}.sequences where consumer = :consumer and topic = :topic and key = :key), "
-            "(select 1 from {s}.blocked_keys where consumer = :consumer order by topic limit 1), {unix}",
+            "(select 1 from {s}.blocked_keys where consumer = :consumer order by topic limit 1), {unix}, "
+            "(select max(q.key) from {s}.sequences q where q.consumer = :consumer and q.topic = :schedule and q.reached = "
+            "(select reached from {s}.sequences where consumer = :consumer and topic = :topic and key = :key))",
             consumer=consumer,
+            schedule=_SCHEDULE,
             **JOB._asdict(),
         )
-        reached, is_open, now_s = found.rows[0]
-        return reached or 0, bool(is_open), int(now_s)
+        reached, is_open, now_s, schedule = found.rows[0]
+        return JobState(reached or 0, schedule, bool(is_open), int(now_s))
+
+    def advance_job(self, consumer: int, planned_s: int, schedule: str) -> Steps[None]:
+        """Inside, after ``lock`` of ``JOB``. Stores up to when a job is planned, and which schedule holds from then on."""
+        yield from self.advance(consumer, {JOB: planned_s})
+        yield self._texts.change(
+            "delete from {s}.sequences where consumer = :consumer and topic = :topic", consumer=consumer, topic=_SCHEDULE
+        )
+        yield self._texts.change(
+            "insert into {s}.sequences (consumer, topic, key, reached) values (:consumer, :topic, :key, :reached)",
+            consumer=consumer,
+            topic=_SCHEDULE,
+            key=schedule,
+            reached=planned_s,
+        )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bothends.stores.common.sequences import Entity
+from bothends.stores.common.sequences import JOB, Entity
 from bothends.stores.rows import BlockedKey
 from bothends.testing.conformance.bench import Bench, Work
 
@@ -25,3 +25,15 @@ class SequenceConformance(Bench):
             work.do(sequences.advance(consumer, {entity: version}))
         assert work.do(sequences.lock(consumer, [entity])) == {entity: version}
         assert work.do(inbox.blocked(consumer, keys)) == {keys[0]: "retrying", keys[1]: "gap"}
+
+    def test_a_jobs_schedule_counts_until_another_release_plans_a_run(self, work: Work, consumer: int) -> None:
+        """Fails: a changed schedule is applied to the past."""
+        sequences = work.store.sequences
+        with work.transaction():
+            work.do(sequences.lock(consumer, [JOB]))
+            work.do(sequences.advance_job(consumer, 60, "every 60"))
+            work.do(sequences.advance_job(consumer, 60, "every 5"))
+        assert work.do(sequences.job(consumer))[:2] == (60, "every 5")
+        with work.transaction():
+            work.do(sequences.advance(consumer, {JOB: 120}))
+        assert work.do(sequences.job(consumer))[:2] == (120, None)
