@@ -89,3 +89,15 @@ def test_it_leaves_the_broker_alone_and_each_schema_that_is_named_also_the_defau
         chosen=", include_name=partial(include_name, schema=['billing', 'public'])",
     )
     assert re.findall(r"drop_table\((.*)\)", written.partition("def downgrade")[0]) == ["'outdated'"]
+
+
+def test_it_leaves_an_embedded_log_in_the_same_file_alone(tmp_path: Path) -> None:
+    with closing(open_broker(f"embedded:///{tmp_path}/shop.db")) as broker:
+        broker.create_topic("orders", partitions=1)
+    written = revision(
+        tmp_path,
+        f"sqlite:///{tmp_path}/shop.db",
+        imported="from bothends.integrations.alembic import include_name",
+        chosen=", include_name=include_name",
+    )
+    assert "drop" not in written.partition("def downgrade")[0]

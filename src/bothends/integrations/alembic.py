@@ -11,6 +11,9 @@ __all__ = ["include_name"]
 _PREFIX = "bothends_"
 """Of the tables on SQLite, which has no schemas."""
 _BROKER_SCHEMA = "bothends_broker"
+_LOG_TABLES = {"meta", "owners", "partitions", "records", "topics"}
+_LOG_TOPIC_COLUMNS = {"id", "name", "partitions", "log"}
+"""The embedded log shares the database's file if it was made first. These columns tell its ``topics`` from an application's."""
 
 
 def include_name(
@@ -28,14 +31,21 @@ def include_name(
     table = (name if type_ == "table" else parent_names.get("table_name")) or ""
     if table.startswith(_PREFIX):
         return False
-    # Alembic gives the default schema no name, and the application's tables may be in it too.
-    return not (parent_names.get("schema_name") is None and is_own_table(table) and _default_schema() in schemas)
+    is_suspect = parent_names.get("schema_name") is None and (is_own_table(table) or table in _LOG_TABLES)
+    return not (is_suspect and _is_ours_in_default_schema(table, schemas))
 
 
-def _default_schema() -> str | None:
+def _is_ours_in_default_schema(table: str, schemas: Collection[str]) -> bool:
+    """Alembic gives the default schema no name, and the application's tables are in it too. So only the connection can tell."""
     from alembic import context
+    from sqlalchemy import inspect
 
     try:
-        return context.get_context().dialect.default_schema_name
+        connection = context.get_bind()
     except NameError:  # called without an env.py
-        return None
+        return False
+    found = inspect(connection)
+    if found.default_schema_name in schemas:
+        return is_own_table(table)
+    columns = {one["name"] for one in found.get_columns("topics")} if found.has_table("topics") else set()
+    return table in _LOG_TABLES and columns == _LOG_TOPIC_COLUMNS

@@ -103,9 +103,10 @@ def _known(dialect: str, *, first_line: bool = False) -> Mapping[int, Columns]:
 
 
 def is_own_table(name: str) -> bool:
-    """Returns whether some version has a table or a numbered partition of this name on PostgreSQL."""
+    """Returns whether some version has a table or a numbered partition of this name, without its schema or prefix."""
     table = name.rstrip("0123456789").removesuffix("_")
-    return table == "left_positions" or any(table in tables for tables in _known("postgresql").values())
+    dialects = (folder.name for folder in (Path(__file__).parent / "migrations").iterdir())
+    return table == "left_positions" or any(table in tables for dialect in dialects for tables in _known(dialect).values())
 
 
 def never_on_first_line(dialect: str) -> frozenset[str]:
