@@ -64,7 +64,7 @@ def send(wrote: Wrote, ctx) -> None:
         if wrote.fate == "unknown":
             raise TimeoutError(wrote.text)
         return wrote.text
-    ctx.once("send", call, result=str)
+    ctx.once("send", call, result=str, key=f"send-{wrote.customer}")
     meet_fate(wrote)
     handled.append(wrote.text)
 

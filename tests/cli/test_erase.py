@@ -21,6 +21,7 @@ from bothends.stores import received_manifests
 from bothends.stores.common import tasks
 from bothends.stores.operations import key_search
 from bothends.stores.operations.resends import try_lease
+from bothends.stores.rows import pack_headers, queue_key
 from bothends.stores.steps import run
 from bothends.system.processes import this_process
 from tests.cli.erasing import Shop, states
@@ -441,7 +442,7 @@ def test_keys_are_found_as_typed_in_every_part_of_a_table(shop, monkeypatch, key
     monkeypatch.setattr(key_search, "ROWS_READ", 3)
     monkeypatch.setattr(key_search, "ROWS_RETURNED", 2)
     monkeypatch.setattr(give_up, "_MESSAGES_AT_ONCE", 2)
-    short = key_search.queue_key(key)
+    short = queue_key(key)
     for one in (short, b"other"):
         shop.shelf.block(one, consumer="shop.mail")
         shop.shelf.letter(f"d{one[0]}", one, consumer="shop.mail")
@@ -476,6 +477,49 @@ def test_a_task_is_erased_by_its_id(shop, has_run):
         assert not shop.shelf.run(tasks.begin(shop.store.admin, "shop", "t1"))
 
 
+def test_calls_of_tasks_that_have_a_key_are_named_and_stay_until_they_are_erased_by_their_ids(shop):
+    def enqueue(id, *args, **kwargs):
+        text = json.dumps({"task": "a.b", "args": args, "kwargs": kwargs, "priority": 7})
+        call = tasks.Call(id, "shop", "shop.tasks.default", "tasks", text)
+        shop.shelf.run(tasks.add(shop.store.admin, call, unique_key=None, after_s=0.0, keep_s=60.0))
+
+    def named(*options, status=3):
+        return sorted(one["id"] for one in shop.erase(*options, status=status)["task_calls"])
+
+    enqueue("number", 7, SECRET)
+    enqueue("nested", to=[{"url": "/customers/7/", "name": "Zoë"}])
+    enqueue("other", 17, "7b", OTHER)
+    shop.shelf.letter("dead", None, body=json.dumps({"task": "a.b", "args": ["7", SECRET], "kwargs": {}}).encode())
+    envelope = pack_headers([("ce_id", b"dead"), ("ce_type", b"django.task")])
+    shop.shelf.sql("update {s}.dead_letters set type = 'django.task', state = 'discarded', headers = :all", all=envelope)
+    assert named("7") == named("7", "--key", "8") == ["dead", "nested", "number"]
+    assert named("Zoë") == ["nested"]
+    assert named("7", "--topic", "customers", status=0) == []
+    assert shop.tables_with(SECRET) == {"tasks", "dead_letters"}
+    assert named("7", *["--key", "dead", "--key", "nested", "--key", "number", "--unhandled"], status=0) == []
+    assert (shop.tables_with(SECRET), shop.tables_with(OTHER)) == (set(), {"tasks"})
+
+
+def test_many_keys_are_erased_in_one_pass(shop):
+    plant(shop)
+    shop.write("carl", "stays")
+    others = [f"nobody-{n}" for n in range(3)]
+    (shop.cli.folder / "keys").write_bytes("\r\n".join([KEY, "", " bob ", *others, KEY]).encode("utf-16"))
+    done = shop.cli.json("erase", "--keys-from", "keys", "--unhandled", "--yes")
+    assert (done["erased"], done["not_found"]) == (True, others)
+    assert {one["key"] for one in done["given_up"]} == {KEY, "bob"}
+    assert (shop.tables_with(SECRET), shop.tables_with(OTHER), shop.tables_with(KEY)) == (set(), set(), {"sequences"})
+    assert shop.count("outbox where topic = 'customers'") == 1
+    assert shop.count(f"audit where target = 'key sha256:{sha256(b'bob').hexdigest()}'") == 1
+
+
+@pytest.mark.parametrize("content", [b"\n \n", b'"7"\n', b"7\tanna\n", "Zoë".encode("latin-1")])
+def test_a_list_of_keys_that_would_match_nothing_is_refused(bothends, project, content):
+    (project / "keys").write_bytes(content)
+    bothends("erase", "--keys-from", "keys", "--yes", status=2)
+    assert "--keys-from: " in bothends.err
+
+
 @only_on(POSTGRESQL)
 def test_a_publication_of_all_tables_is_met_before_anything_changes(shop):
     shop.write(KEY, SECRET)
@@ -508,7 +552,7 @@ def test_a_role_that_cannot_read_what_waits_for_debezium_is_told_the_right_that_
     shop.shelf.sql("grant select on {s}.meta to pg_monitor")
     shop.shelf.sql("set role pg_monitor")
     with pytest.raises(ConfigError, match=r"grant select on \S*debezium_outbox\S* to pg_monitor"):
-        run(key_search.waiting_for_debezium(shop.store.admin, b"7"), shop.shelf.connection)
+        run(key_search.waiting_for_debezium(shop.store.admin, [b"7"]), shop.shelf.connection)
 
 
 # What it cannot reach

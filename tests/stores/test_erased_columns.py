@@ -17,7 +17,7 @@ ERASED = {
     "blocked_keys": "consumer topic keyed key state next_at epoch lease_until worker since line turn",
     "dead_letters": "body headers error history key record_key keyed",
     "delayed": f"{_EVENT} seq lane deliver_at",
-    "effects": "result error",
+    "effects": "result error key",
     "held": f"{_EVENT} seq lane state passed attempts next_at reason error owner_request held_at",
     "inbox": "result",
     "kept": "events ids",
@@ -38,7 +38,7 @@ STAYS = {
     "ids and hashes, by which nothing runs twice and no loss is hidden": {
         "dead_letters": "source message_id hash edited_hash",
         "dropped": "consumer id source at",
-        "effects": "source message_id key",
+        "effects": "source message_id",
         "given_ids": "id source given_at",
         "inbox": "source id hash",
         "manifests": "pages",

@@ -1,8 +1,13 @@
-"""``erase``: removes the content of one key from all tables."""
+"""``erase``: removes the content of keys from all tables."""
 
 from __future__ import annotations
 
+import re
+import sys
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Sequence
+from contextlib import nullcontext
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -11,21 +16,31 @@ from bothends.admin.console import actor, console
 from bothends.admin.erasure import removal
 from bothends.admin.erasure.out_of_reach import Place, out_of_reach
 from bothends.admin.erasure.search import NEWEST, KeySearch
-from bothends.admin.erasure.survey import Survey, Target, Unhandled
+from bothends.admin.erasure.survey import Survey, Target, TaskCall, Unhandled
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import WrongUse, as_json, ask, complain, echo, progress, say, table
 from bothends.core.display import amount, parse, shown
 
 __all__ = ["erase"]
 
+KEYS_MAX = 100_000
+_FILE_MAX = 32 * 1024 * 1024
 _NAMED_MAX = 100
+_CALLS_LEFT = 3
+"""The exit status if calls of tasks have a key. Unlike with 1, running the command again does not help."""
 
 
 def erase(
     key: Annotated[
-        str, typer.Option("--key", help="Text, or base64:... for bytes. For a task or another message without a key, its id.")
-    ],
-    topic: Annotated[str | None, typer.Option("--topic", help="Only the key of this topic.")] = None,
+        list[str] | None,
+        typer.Option(
+            "--key", help="Text, or base64:... for bytes. For a task or another message without a key, its id. Repeatable."
+        ),
+    ] = None,
+    keys_from: Annotated[
+        Path | None, typer.Option("--keys-from", metavar="FILE", help="File with one key on each line, or - for stdin.")
+    ] = None,
+    topic: Annotated[str | None, typer.Option("--topic", help="Only in this topic.")] = None,
     unhandled: Annotated[
         bool, typer.Option("--unhandled", help="Give up what is unpublished, scheduled, unread, parked or dead.")
     ] = False,
@@ -37,11 +52,16 @@ def erase(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Remove the bodies, headers, errors and results of one key from all tables of bothends, and say what stays elsewhere.
-    Exit 1 if something of the key is unhandled, or is left."""
-    if not key or topic == "":
+    """Remove the bodies, headers, errors and results of keys from all tables of bothends, and say what stays elsewhere.
+    Exit 1 if something of a key is unhandled, or is left. Exit 3 if Django tasks have a key in their arguments."""
+    typed = [*(key or ()), *(() if keys_from is None else _read_keys(keys_from))]
+    if not typed:
+        raise WrongUse("no key was given; give --key KEY, or --keys-from FILE")
+    if "" in typed or topic == "":
         raise WrongUse("--key and --topic cannot be empty; write the empty key as base64:")
-    target = Target(parse(key), topic)
+    if len(typed) > KEYS_MAX:
+        raise WrongUse(f"{len(typed):,} keys are too many, so nothing was erased; give at most {KEYS_MAX:,} at a time")
+    target = Target(map(parse, typed), topic)
     who = actor(by, reason)
     with console(app) as found:
         with progress("searching", None) as advance:
@@ -61,37 +81,74 @@ def erase(
             problem = _find_remains(left)
         problem = problem or _find_unread_topic(search)
         places = out_of_reach(search, has_erased=goes_on)
+    calls = list(left.calls.values())
+    unseen = [str(shown(one)) for one in target.keys if one not in search.seen]
     if json:
         as_json(
             {
-                "key": shown(target.key),
+                "key": shown(next(iter(target.keys))) if len(target.keys) == 1 else None,
+                "not_found": unseen,
                 "topic": topic,
                 "dry_run": dry_run,
-                "erased": goes_on and problem is None,
+                "erased": goes_on and problem is None and not calls,
                 "rows": _list_rows(survey),
                 "given_up": [one._asdict() for one in given_up],
                 "unhandled": [one._asdict() for one in left.unhandled],
+                "task_calls": [one._asdict() for one in calls],
                 "out_of_reach": [one._asdict() for one in places],
             }
         )
     else:
         _show_unhandled("still unhandled:", left.unhandled if left is not survey else [])
         if problem is None:
-            echo(_describe_outcome(target, survey, len(survey.unhandled if dry_run else given_up), dry_run=dry_run))
+            if survey.counts() or survey.unhandled or not calls:
+                echo(_describe_outcome(target, survey, len(survey.unhandled if dry_run else given_up), dry_run=dry_run))
+            _show_unseen(unseen if len(unseen) < len(target.keys) else [])
             _show_places(places)
+        _show_calls(calls)
     if problem is not None:
         complain(*problem)
         raise typer.Exit(1)
+    if calls:
+        complain(
+            f"not erased: {amount(len(calls), 'call')} of Django tasks with a key in the arguments or the result",
+            "the same text may mean something else there; check which calls are meant, and erase those with --key ID",
+        )
+        raise typer.Exit(_CALLS_LEFT)
+
+
+def _read_keys(path: Path) -> list[str]:
+    """Reads UTF-8, or UTF-16 as PowerShell writes it. Leaves out empty lines, and white space around a key."""
+    try:
+        with nullcontext(sys.stdin.buffer) if str(path) == "-" else path.open("rb") as file:
+            content = file.read(_FILE_MAX + 1)
+        if len(content) > _FILE_MAX:
+            raise WrongUse(f"--keys-from: {path} is larger than {_FILE_MAX:,} bytes; split it")
+        text = content.decode("utf-16" if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
+    except OSError as error:
+        raise WrongUse(f"--keys-from: {error}") from error
+    except UnicodeDecodeError as error:
+        raise WrongUse(f"--keys-from: {path} is not UTF-8 ({error}); save it as UTF-8") from error
+    lines = [line.strip().lstrip("\ufeff") for line in re.split("\r\n|[\r\n]", text)]  # joined files have several marks
+    for number, line in enumerate(lines, 1):
+        if "\t" in line or "\0" in line or (len(line) > 1 and line[0] == line[-1] == '"'):
+            raise WrongUse(
+                f"--keys-from: line {number} has quotes, a tab or a NUL character; put one bare key on each line, "
+                "and write a key that has such characters as base64:..."
+            )
+    if not any(lines):
+        raise WrongUse(f"--keys-from: {path} has no key, so nothing was erased; put one key on each line")
+    return [line for line in lines if line]
 
 
 def _find_obstacle(survey: Survey, *, may_give_up: bool) -> tuple[str, str] | None:
     """Returns why nothing may be erased, and what to do."""
     stuck = [one for one in survey.unhandled if one.stuck]
     if may_give_up and stuck:
-        return f"nothing was erased: {amount(len(stuck), 'message')} of the key cannot be given up now", str(stuck[0].stuck)
+        return f"nothing was erased: {amount(len(stuck), 'message')} cannot be given up now", str(stuck[0].stuck)
     if not may_give_up and survey.unhandled:
         return (
-            f"nothing was erased: the key has {amount(len(survey.unhandled), 'unhandled message')}",
+            f"nothing was erased: found {amount(len(survey.unhandled), 'unhandled message')}",
             "let them be handled, or give them up with --unhandled",
         )
     return None
@@ -100,14 +157,14 @@ def _find_obstacle(survey: Survey, *, may_give_up: bool) -> tuple[str, str] | No
 def _find_remains(left: Survey) -> tuple[str, str] | None:
     if not left.counts() and not left.unhandled:
         return None
-    return "the key is not erased completely: a relay, a worker or the application has come between", "run this command again"
+    return "the erasure is not complete: a relay, a worker or the application has come between", "run this command again"
 
 
 def _find_unread_topic(search: KeySearch) -> tuple[str, str] | None:
     for one in search.topics.values():
         if one.error is not None:
             return (
-                f"the key may not be erased completely: the topic {one.topic} cannot be read for its ids ({one.error})",
+                f"the erasure may not be complete: the topic {one.topic} cannot be read for its ids ({one.error})",
                 "run this command again when the broker answers",
             )
     return None
@@ -120,17 +177,21 @@ def _list_rows(survey: Survey) -> list[dict[str, object]]:
     ]
 
 
+def _name(target: Target) -> str:
+    return f"key {shown(next(iter(target.keys)))}" if len(target.keys) == 1 else amount(len(target.keys), "key")
+
+
 def _question(target: Target, survey: Survey) -> str:
     topics = ", ".join(sorted({row.topic for row in survey.rows}))
     giving_up = f", and give up {amount(len(survey.unhandled), 'unhandled message')}" if survey.unhandled else ""
-    return f"Erase key {shown(target.key)}{f' in {topics}' if topics else ''} for good{giving_up}?"
+    return f"Erase {_name(target)}{f' in {topics}' if topics else ''} for good{giving_up}?"
 
 
 def _describe_outcome(target: Target, survey: Survey, given_up: int, *, dry_run: bool) -> str:
-    named = f"key {shown(target.key)}" + (f" of {target.topic}" if target.topic else "")
+    named = _name(target) + (f" of {target.topic}" if target.topic else "")
     rows = amount(survey.counts().total(), "row")
     if not survey.counts() and not survey.unhandled:
-        return f"found nothing of {named}: it is spelled otherwise, erased already, or purged"
+        return f"found nothing of {named}: spelled otherwise, erased already, or purged"
     giving_up = f", and {amount(given_up, 'unhandled message')} given up" if given_up else ""
     if late := len(survey.unhandled) - given_up:
         giving_up += f"; too late for {amount(late, 'message')}, published or handled meanwhile"
@@ -148,9 +209,26 @@ def _show_unhandled(title: str, unhandled: Sequence[Unhandled]) -> None:
         return
     say(title)
     first = sorted(unhandled, key=lambda one: one.stuck is None)[:_NAMED_MAX]
-    table(("service", "state", "topic", "id", "consumer", "stuck"), first)
-    if len(unhandled) > len(first):
-        say(f"and {len(unhandled) - len(first)} more; --json lists all")
+    table(("service", "state", "topic", "key", "id", "consumer", "stuck"), first)
+    _show_rest(len(unhandled))
+
+
+def _show_unseen(keys: Sequence[str]) -> None:
+    if keys:
+        echo(f"found nothing of {amount(len(keys), 'key')}: {', '.join(keys[:_NAMED_MAX])}")
+        _show_rest(len(keys))
+
+
+def _show_calls(calls: Sequence[TaskCall]) -> None:
+    if calls:
+        say("calls of Django tasks that are not erased:")
+        table(TaskCall._fields, [one._asdict() for one in calls[:_NAMED_MAX]])
+        _show_rest(len(calls))
+
+
+def _show_rest(count: int) -> None:
+    if count > _NAMED_MAX:
+        say(f"and {count - _NAMED_MAX} more; --json lists all")
 
 
 def _show_places(places: Sequence[Place]) -> None:

@@ -160,6 +160,8 @@ def erase(world, label):
     with world.stopped("relay"):
         for _ in range(_ERASURES_MAX):  # "run this command again"
             answer = world.run("erase", "--key", key, "--unhandled", "--yes")
+            if answer and answer["task_calls"] and not answer["unhandled"]:  # other calls have labels that begin with the key
+                answer["erased"] = True
             if answer is None or answer["erased"]:
                 break
             world.tick()

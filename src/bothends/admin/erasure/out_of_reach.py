@@ -38,11 +38,18 @@ def out_of_reach(search: KeySearch, *, has_erased: bool) -> list[Place]:
     for service in search.console.app.services:
         if need_source(search.console.app.settings[service.name]) == "message":
             places.append(Place(f"events of {service.name} that wait in the write-ahead log", "a relay still publishes them"))
+    consumers = [one for service in search.console.app.services for one in service.consumers.values()]
+    if any(one.sequenced for one in consumers):
+        places.append(Place("the key and its version in the table sequences", "until the consumer is forgotten"))
     return [
         *places,
+        Place("calls of Django tasks whose arguments do not contain the key", "until they are purged, or erased by their ids"),
+        Place("ids of messages, and names of ctx.once calls", "until they are purged"),
         Place("results of inbox.add, and those of earlier releases, whose event no row or record has", "until they are purged"),
         Place("backups, replicas' archives, logs and traces", "by their own retention"),
-        Place("your own tables, events with other keys, and other applications' databases", "until you erase them there"),
+        Place(
+            "your own tables, events with another key or none, and other applications' databases", "until you erase them there"
+        ),
     ]
 
 

@@ -1,4 +1,4 @@
-"""Erases a key. Rows that tie ids to the key go last, so that a second command finds all that a killed one has left."""
+"""Erases keys. Rows that tie ids to a key go last, so that a second command finds all that a killed one has left."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import uuid
 from collections.abc import Sequence
 from functools import partial
 from hashlib import sha256
+from typing import Any
 
 from bothends.admin.console import Database
 from bothends.admin.erasure.give_up import give_up, pass_versions
@@ -36,7 +37,7 @@ def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandl
     a worker or the application has come between. Raises Refused while a resend runs."""
     for database in search.databases:
         database.ask(database.store.erasure.overwrite_deleted())
-        _write_audit_row(search, database, survey, actor)
+        _write_audit_rows(search, database, survey, actor)
     given_up = []
     if survey.unhandled:
         given_up = give_up(search, survey)
@@ -50,17 +51,23 @@ def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandl
     return given_up, search.survey()
 
 
-def _write_audit_row(search: KeySearch, database: Database, survey: Survey, actor: Actor) -> None:
-    """Has the key's hash, which proves an erasure to whoever knows the key. The key itself may be an address."""
+def _write_audit_rows(search: KeySearch, database: Database, survey: Survey, actor: Actor) -> None:
+    """Each has a key's hash, which proves an erasure to whoever knows the key. The key itself may be an address.
+    The counts are those of all keys together."""
     rows: dict[str, int] = {}
     for (service, table, _), count in survey.counts().items():
         if service == database.name:
             rows[table] = rows.get(table, 0) + count
     unhandled = sum(one.service == database.name for one in survey.unhandled)
     if rows or unhandled:
-        target = f"key sha256:{sha256(search.target.key).hexdigest()}"
-        detail = {"topic": search.target.topic, "rows": rows, "unhandled": unhandled}
-        database.transact(partial(audit, database.store.admin, actor, "erase", target, detail))
+        detail = {"topic": search.target.topic, "rows": rows, "unhandled": unhandled, "keys": len(search.target.keys)}
+        for keys in chunks(list(search.target.keys)):
+            database.transact(partial(_audit_keys, database.store.admin, actor, keys, detail))
+
+
+def _audit_keys(admin: AdminSteps, actor: Actor, keys: Sequence[bytes], detail: dict[str, Any]) -> Steps[None]:
+    for key in keys:
+        yield from audit(admin, actor, "erase", f"key sha256:{sha256(key).hexdigest()}", detail)
 
 
 def _erase_by_name(search: KeySearch, survey: Survey) -> None:

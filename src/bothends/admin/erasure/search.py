@@ -1,15 +1,30 @@
-"""Finds all that the application's databases have of a key, and what of it is unhandled. It changes nothing.
+"""Finds all that the application's databases have of some keys, and what of it is unhandled. It changes nothing.
 
 Places are read in the order in which events pass through them, so that one that moves meanwhile is met at least once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from typing import TypeVar
 
 from bothends.admin.console import Console, Database
-from bothends.admin.erasure.survey import Arrival, Reader, Row, State, Survey, Target, Unhandled, chunks, grouped, name_of
+from bothends.admin.erasure.calls import CallSearch
+from bothends.admin.erasure.survey import (
+    Arrival,
+    Reader,
+    Row,
+    State,
+    Survey,
+    Target,
+    TaskCall,
+    Unhandled,
+    chunks,
+    grouped,
+    name_of,
+)
 from bothends.admin.erasure.topic_search import TopicSearch
 from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
@@ -17,7 +32,6 @@ from bothends.codecs import erased, manifests
 from bothends.codecs.cloudevents import is_name
 from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
 from bothends.core.display import shown
-from bothends.core.key_digests import key_digest
 from bothends.core.lanes import LANES, lane
 from bothends.core.sagas import instance_of
 from bothends.legacy.formats import as_carried
@@ -36,13 +50,12 @@ from bothends.stores.operations.key_search import (
     EventRow,
     EventTable,
     Mention,
-    Part,
     ReceivedRow,
     ReceivedTable,
     Ref,
+    Scan,
     Wanted,
 )
-from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
@@ -62,6 +75,7 @@ _NO_INBOX = "no inbox row can stop it; let the consumer read it"
 _SAGA = "its saga may have to undo steps; let it close, or run `bothends sagas abort` first"
 _FOREIGN = "its consumer is of another application; name its topic with --topic"
 
+T = TypeVar("T")
 _Belongs = Callable[[Record, str], bool]
 
 
@@ -72,7 +86,7 @@ def is_gone(process: str, lease_lasts: bool) -> bool:
 
 
 class KeySearch:
-    """Searches for one key. It remembers the ids that it has found, since erasing cuts their ties to the key.
+    """Searches for all keys in one pass. It remembers the ids that it has found, since erasing cuts their ties to the keys.
     ``advance`` is called after each part of a table and each page of a topic."""
 
     def __init__(self, console: Console, target: Target, newest: int, advance: Callable[[], object] = lambda: None) -> None:
@@ -85,7 +99,11 @@ class KeySearch:
         """By the broker's URL and the topic."""
         self.topics_of_rows: set[str] = set()
         """The topics that the key's rows and their replies belong to."""
+        self.seen: set[bytes] = set()
+        """The keys that a row, a digest or a record has had. The others may be misspelt."""
         self._newest = newest
+        self._calls = CallSearch(target.keys)
+        self._keys_by_id: dict[str, bytes] = {}
         self._names: dict[Name, None] = {}
         self._requests: set[Name] = set()
         self._readers: list[Reader] = []
@@ -110,7 +128,7 @@ class KeySearch:
         """Raises Refused for more than ``ROWS_MAX`` rows."""
         self._survey = survey = Survey()
         self._published = []
-        wanted = Wanted(self.target.key, self.target.id, self.target.key)
+        wanted = Wanted(self.target.keys, _marker_of(self.target))
         for database in self.databases:
             self._add_consumers(database)
         for database in self.databases:
@@ -118,32 +136,51 @@ class KeySearch:
             self._search_debezium(database)
         unread = self._search_topics()
         self._add_unread([*unread, *self._find_owed()])
+        self._add_unread_calls()
         for database in self.databases:
             self._search_received(database, wanted, self.target.has)
-            self._search_tasks(database)
+            self._search_tasks(database, wanted)
             self._search_digests(database)
         if self._requests:
             self._search_replies()
         survey.names = list(self._names)
         for database in self.databases:
             self._search_running(database)
-            self._search_sagas(database)
+            self._search_sagas(database, wanted)
             self._search_by_name(database)
-            mentions = database.ask(key_search.mentions(database.store.admin, *self.target))
-            survey.mentions += [(database, mention) for mention in mentions]
-        survey.unhandled = list(dict.fromkeys(survey.unhandled))
+            self._search_mentions(database)
+        survey.unhandled = [one._replace(key=shown(self._keys_by_id.get(one.id))) for one in dict.fromkeys(survey.unhandled)]
         return survey
 
-    def _scan(self, database: Database, read: Callable[[Ref | None], Steps[Part]]) -> Iterator[Part]:
+    def _scan(self, database: Database, scan: Scan) -> Iterator[Sequence[Ref]]:
+        """Yields the primary keys of the selected rows, a few at a time."""
         after: Ref | None = None
         while True:
-            part = database.ask(read(after))
-            yield part
+            refs, after = database.ask(key_search.candidates(database.store.admin, scan, after))
+            yield from chunks(refs, scan.rows_at_once)
             self.advance()
-            if (after := part.after) is None:
+            if after is None:
                 return
 
-    def _note_message(self, record: Record, names: Iterable[Name]) -> None:
+    def _rows(self, database: Database, scan: Scan, read: Callable[[Sequence[Ref]], Steps[list[T]]]) -> Iterator[T]:
+        for refs in self._scan(database, scan):
+            yield from database.ask(read(refs))
+
+    def _note_key(self, key: bytes | None, id: str) -> None:
+        if key is not None:
+            self.seen.add(key)
+            self._keys_by_id[id] = key
+
+    def _note_call(self, call: TaskCall | None) -> None:
+        if call is not None and self.target.topic in (None, call.topic) and call.id.encode() not in self.target.keys:
+            self._survey.calls[call.id] = call
+            self._check_size()
+
+    def _note_message(self, record: Record, names: Iterable[Name], key: bytes | None = None) -> None:
+        """``key`` is given if a consumer's format has made it."""
+        names = list(names)
+        for _, id in names:
+            self._note_key(self.target.key_of(record, id) if key is None else key, id)
         names = [name for name in names if is_name(name[0]) and is_name(name[1])]
         self._names.update(dict.fromkeys(names))
         if (reply_to := dict(record.headers).get(REPLY_TO)) is not None:
@@ -152,8 +189,8 @@ class KeySearch:
         self._check_size()
 
     def _check_size(self) -> None:
-        if max(len(self._names), len(self._survey.rows)) > ROWS_MAX:
-            raise Refused(f"the key has more than {ROWS_MAX} events; erase one topic at a time, with --topic")
+        if max(len(self._names), len(self._survey.rows), len(self._survey.calls)) > ROWS_MAX:
+            raise Refused(f"more than {ROWS_MAX} events match; erase fewer keys, or one topic at a time with --topic")
 
     def _add_row(self, row: Row, record: Record) -> None:
         self._survey.rows.append(row)
@@ -173,27 +210,27 @@ class KeySearch:
         slots = database.ask(admin.slots()).rows
         has_slot = any(status and not is_of_messages for _, is_of_messages, _, _, status, *_ in slots)
         for table in _EVENT_TABLES:
-            for part in self._scan(database, partial(key_search.event_rows, database.store, table, wanted)):
-                for event in part.events:
-                    if (row := self._add_event(database, table, event, belongs)) is not None and not row.is_settled:
-                        stuck = _RELAY if row.lane in relayed and not event.at_rest else None
-                        stuck = _SLOT if table == "outbox" and has_slot else stuck
-                        state = _STATES[event.state]
-                        self._survey.unhandled.append(Unhandled(database.name, state, row.topic, row.name[1], stuck=stuck))
-        for part in self._scan(database, partial(key_search.kept_rows, admin, wanted)):
-            for event in part.events:
-                self._add_event(database, "kept", event, belongs)
+            scan = key_search.event_scan(admin, table, wanted)
+            for event in self._rows(database, scan, partial(key_search.event_rows, database.store, table)):
+                if (row := self._add_event(database, table, event, belongs)) is not None and not row.is_settled:
+                    stuck = _RELAY if row.lane in relayed and not event.at_rest else None
+                    stuck = _SLOT if table == "outbox" and has_slot else stuck
+                    state = _STATES[event.state]
+                    self._survey.unhandled.append(Unhandled(database.name, state, row.topic, row.name[1], stuck=stuck))
+        for event in self._rows(database, key_search.kept_scan(admin, wanted), partial(key_search.kept_rows, admin)):
+            self._add_event(database, "kept", event, belongs)
 
     def _add_event(self, database: Database, table: str, event: EventRow, belongs: _Belongs) -> Row | None:
         """Returns None if the event is not among those wanted."""
         key = event.row[KEY]
-        if key not in (None, self.target.key):
+        if key is not None and key not in self.target.keys:
             return None
         record = _record_of(event)
         name = (event.row[SOURCE], event.row[ID].decode(errors="replace"))
         if table != "kept" and all(original := name_of(record)):  # the row of a copy has an id of its own
             name = original
         if not belongs(record, name[1]):
+            self._note_call(self._calls.in_record(record))
             return None
         its_lane = 0 if table == "timers" else event.ref[0] % LANES if key is None else lane(key)
         ref = (*event.ref, event.row[ID].decode()) if table == "timers" else event.ref
@@ -206,7 +243,7 @@ class KeySearch:
         return row
 
     def _search_debezium(self, database: Database) -> None:
-        for topic, _, id in database.ask(key_search.waiting_for_debezium(database.store.admin, self.target.key)):
+        for topic, _, id in database.ask(key_search.waiting_for_debezium(database.store.admin, self.target.keys)):
             if self.target.topic in (None, topic):
                 self._survey.unhandled.append(Unhandled(database.name, "unpublished", topic, id, stuck=_DEBEZIUM))
 
@@ -234,7 +271,7 @@ class KeySearch:
         return [
             arrival
             for search in self.topics.values()
-            for arrival in search.read(self.target, self._newest, self._note_message, self.advance)
+            for arrival in search.read(self.target, self._calls, self._newest, self._note_message, self.advance)
         ]
 
     def _find_owed(self) -> list[Arrival]:
@@ -265,16 +302,31 @@ class KeySearch:
                         Unhandled(reader.database.name, "unread", one.topic, one.name[1], reader.row.name, stuck)
                     )
 
+    def _add_unread_calls(self) -> None:
+        """No table may have a call that waits at the broker. One that was erased by its id has an inbox row."""
+        unread = [pair for search in self.topics.values() for pair in search.unread_calls]
+        for (reader, source), its in grouped(unread, lambda pair: (pair[0].reader, pair[0].name[0])).items():
+            admin = reader.database.store.admin
+            for some in chunks([call for _, call in its]):
+                absent = reader.database.ask(received_manifests.absent(admin, reader.row.id, source, [one.id for one in some]))
+                for call in some:
+                    self._note_call(call if call.id in absent else None)
+
     # The consumer's tables
 
     def _search_received(self, database: Database, wanted: Wanted, belongs: _Belongs) -> None:
-        short = None if wanted.key is None else queue_key(wanted.key)
+        admin = database.store.admin
+        by_short = self.target.by_short if wanted.keys else {}
         for table in _RECEIVED_TABLES:
-            for part in self._scan(database, partial(key_search.received_rows, database.store.admin, table, wanted)):
-                for one in part.received:
-                    has_key = short is not None and one.ordering_key == short and self.target.has_topic(one.record)
-                    if has_key or belongs(one.record, one.id if one.ordering_key is None else ""):
-                        self._add_received(database, table, one)
+            scan = key_search.received_scan(admin, table, wanted, by_short)
+            for one in self._rows(database, scan, partial(key_search.received_rows, admin, table)):
+                if one.ordering_key in by_short and self.target.has_topic(one.record):
+                    self._note_key(by_short[one.ordering_key], one.id)
+                    self._add_received(database, table, one)
+                elif belongs(one.record, one.id if one.ordering_key is None else ""):
+                    self._add_received(database, table, one)
+                else:
+                    self._note_call(self._calls.in_record(one.record))
 
     def _add_received(self, database: Database, table: str, one: ReceivedRow) -> None:
         """A redriven dead letter is unhandled as its parked message."""
@@ -292,56 +344,83 @@ class KeySearch:
                 if is_its and (arrival := reader.arrival(one.record)) is not None:
                     self._survey.abandoned.append(arrival)
 
-    def _search_tasks(self, database: Database) -> None:
-        if (id := self.target.id) is None:
-            return
-        for source, topic in database.ask(key_search.task_calls(database.store.admin, id)):
-            if self.target.topic in (None, topic) and (found := database.ask(tasks.read(database.store, source, id))):
+    def _search_tasks(self, database: Database, wanted: Wanted) -> None:
+        admin = database.store.admin
+        named = {one.id for one in self._survey.unhandled}
+        scan = key_search.task_scan(admin, wanted)
+        for source, id, topic, content in self._rows(database, scan, partial(key_search.task_calls, admin)):
+            if id.encode() not in self.target.keys:
+                self._note_call(self._calls.in_content(id, topic, content))
+            elif self.target.topic in (None, topic) and (found := database.ask(tasks.read(database.store, source, id))):
                 waits = found[1].status == "waiting"
                 self._survey.rows.append(Row(database, "tasks", (source, id), topic, (source, id), not waits))
                 self._names[source, id] = None
-                if waits and not any(one.id == id for one in self._survey.unhandled):
+                self._note_key(id.encode(), id)
+                if waits and id not in named:
                     self._survey.unhandled.append(Unhandled(database.name, "awaited", topic, id))
 
     def _search_digests(self, database: Database) -> None:
         """Finds the messages of results, errors and replies that have outlived them. Inboxes are large, so those of consumers
         that are known to take no commands are left out."""
-        digest = key_digest(*self.target)
+
+        def has_key(digests: bytes | None) -> bool:
+            if (key := self.target.key_in_digest(digests)) is not None:
+                self.seen.add(key)
+            return key is not None
+
         silent = {row.id for row, _, declared in self.console.owned(database) if declared is not None and not declared.commands}
         places: list[tuple[DigestTable, int | None]] = [("effects", None), ("requests", None)]
         places += [("inbox", consumer) for consumer in self.consumers[database] if consumer not in silent]
         for table, consumer in places:
-            for part in self._scan(database, partial(key_search.digest_rows, database.store.admin, table, consumer, digest)):
-                self._names.update(dict.fromkeys(part.names))
+            for refs in self._scan(database, key_search.digest_scan(table, consumer, has_key)):
+                names = [(ref[2], ref[1]) if table == "effects" else (ref[1], ref[0]) for ref in refs]
+                self._names.update(dict.fromkeys(names))
                 if table != "effects":
-                    self._requests.update(part.names)
+                    self._requests.update(names)
                 self._check_size()
 
-    def _search_sagas(self, database: Database) -> None:
-        """An open instance needs its commands and their answers, whatever their key and topic."""
-        key, topic = self.target
+    def _search_sagas(self, database: Database, wanted: Wanted) -> None:
+        """An open instance needs its commands and their answers, whatever their key and topic. Another key's instance may have
+        stored a command or an undo of a key, which no other row knows."""
+        topic = self.target.topic
         admin = database.store.admin
-        numbers = database.ask(saga_rows.find_consumers(admin))
-        sagas = {one.id: one for one in self.consumers[database].values() if one.id in numbers}
-        ids = {instance_of(id) for _, id in self._requests} if sagas else set()
-        refs: dict[str, Ref] = dict(self._find_saga_steps(database)) if sagas else {}
-        for one in sagas.values():
-            if topic in (None, *one.topics) and (row := database.ask(saga_rows.find(admin, one.id, key))) is not None:
-                refs[row.id] = (one.id, key)
+        sagas = self.consumers[database]
+        ids = {instance_of(id) for _, id in self._requests}
+        refs: dict[str, Ref] = {}
+        senders = {instance_of(key.decode(errors="replace")) for key in self.target.keys}
+        read = partial(key_search.saga_instances, admin, wanted, senders)
+        for (number, key), row in self._rows(database, key_search.saga_scan(admin, wanted, senders), read):
+            steps = {step.name: keys for step in row.record.instance.steps if (keys := self.target.keys_of_step(row.id, step))}
+            self.seen.update(*steps.values())
+            if key in self.target.keys and (topic is None or (number in sagas and topic in sagas[number].topics)):
+                self._note_key(key, row.id)
+                refs[row.id] = (number, key)
+            elif steps:
+                refs[row.id] = (number, key, *steps)
         self._survey.mentions += [(database, Mention("sagas", ref)) for ref in refs.values()]
         for some in chunks(sorted(ids.union(refs))):
             for number, id in database.ask(saga_rows.find_open(admin, some)):
                 name = sagas[number].name if number in sagas else None
                 self._survey.unhandled.append(Unhandled(database.name, "running", topic, id, name, _SAGA))
 
-    def _find_saga_steps(self, database: Database) -> Iterator[tuple[str, Ref]]:
-        """Yields the instances that have stored a command or an undo of the key, by their ids. No other row may know these."""
-        admin = database.store.admin
-        read = partial(key_search.saga_instances, admin, self.target.key, instance_of(self.target.id or ""))
-        for part in self._scan(database, read):
-            for row in filter(None, (database.ask(saga_rows.find(admin, *ref)) for ref in part.refs)):
-                if names := [step.name for step in row.record.instance.steps if self.target.has_step(row.id, step)]:
-                    yield row.id, (row.consumer, row.key.encode(), *names)
+    def _search_mentions(self, database: Database) -> None:
+        admin, target = database.store.admin, self.target
+        found = [
+            (target.by_short.get(key), one) for key, one in database.ask(key_search.marked_calls(admin)) if key is not None
+        ]
+        for refs in self._scan(database, key_search.resent_key_scan(target.by_short)):
+            of_topic = [(topic, key) for *_, topic, key in refs if target.topic in (None, topic)]
+            found += [(target.by_short[key], Mention("resent_keys", (topic, key))) for topic, key in of_topic]
+        for id, verb, named, detail in self._rows(database, key_search.audit_scan(), partial(key_search.audit_rows, admin)):
+            if verb.startswith("scheduled "):
+                digest = bytes.fromhex(detail.get("key_digest") or "")
+                found.append((target.key_in_digest(digest), Mention("audit", (id, "scheduled"))))
+            elif target.topic in (None, detail.get("topic", target.topic)):
+                found.append((target.key_in_audit(named), Mention("audit", (id, "keys"))))
+        for key, mention in dict.fromkeys(found):
+            if key is not None:
+                self.seen.add(key)
+                self._survey.mentions.append((database, mention))
 
     def _search_replies(self) -> None:
         """Replies have no key. Those that only tell a caller of the erasure have no content."""
@@ -351,7 +430,7 @@ class KeySearch:
             is_ours = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
             return is_ours and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
 
-        wanted = Wanted(None, None, REQUEST_ID.encode())
+        wanted = Wanted((), REQUEST_ID.encode(), REQUEST_ID)
         before = len(self._survey.rows)
         for database in self.databases:
             self._search_events(database, wanted, is_reply)
@@ -360,12 +439,12 @@ class KeySearch:
 
     def _search_running(self, database: Database) -> None:
         ids = {id for _, id in self._names}
-        key = shown(queue_key(self.target.key))
+        keys = {shown(short) for short in self.target.by_short}
         topic = self.target.topic
         readers = {row.name for row in self.consumers[database].values() if topic is None or topic in row.topics}
         for run in runs(self.console, database):
             among = [id for id in (run["message_id"], *run["one_of"]) if id in ids]
-            if run["consumer"] in readers and (among or run["key"] == key):
+            if run["consumer"] in readers and (among or run["key"] in keys):
                 id = among[0] if among else run["message_id"]
                 self._survey.unhandled.append(Unhandled(database.name, "running", topic, id or "", run["consumer"], _RUNNING))
 
@@ -380,6 +459,13 @@ class KeySearch:
                 if name[1] not in named:
                     self._survey.unhandled.append(Unhandled(database.name, "awaited", self.target.topic, name[1]))
             self.advance()
+
+
+def _marker_of(target: Target) -> bytes:
+    """Returns the key if there is only one, and it looks the same inside JSON. The database can then leave most rows out."""
+    key, *others = target.keys
+    text = key.decode(errors="replace")
+    return b"" if others or json.dumps(text, ensure_ascii=False)[1:-1].encode() != key else key
 
 
 def _record_of(event: EventRow) -> Record:

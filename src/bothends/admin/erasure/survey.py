@@ -1,14 +1,16 @@
-"""Describes the key to erase, and what a search has found of it."""
+"""Describes the keys to erase, and what a search has found of them."""
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeVar
 
 from bothends.admin.console import Database
-from bothends.codecs.cloudevents import is_name
+from bothends.core.display import shown
+from bothends.core.key_digests import key_digest
 from bothends.core.sagas import Step, message_id
 from bothends.handling.transactions import dead_letter_topic
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
@@ -19,26 +21,42 @@ from bothends.stores.common.parked_messages import Name
 from bothends.stores.common.sequences import Entity
 from bothends.stores.consumers import Recorded
 from bothends.stores.operations.key_search import Mention, Ref
+from bothends.stores.rows import queue_key
 
-__all__ = ["Arrival", "Reader", "Row", "State", "Survey", "Target", "Unhandled", "chunks", "grouped", "name_of"]
+__all__ = ["Arrival", "Reader", "Row", "State", "Survey", "Target", "TaskCall", "Unhandled", "chunks", "grouped", "name_of"]
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
 State = Literal["unpublished", "scheduled", "unread", "parked", "dead", "running", "awaited"]
 _CHUNK = 500
+_AUDITED_MAX = 1_000
+"""The characters to which the target of an audit row is cut."""
 
 
-class Target(NamedTuple):
-    """A key, in one topic or with None in all. A message without a key counts under its id, as in ``bothends keys``."""
+class Target:
+    """Keys, in one topic or with None in all. A message without a key counts under its id, as in ``bothends keys``."""
 
-    key: bytes
-    topic: str | None = None
+    def __init__(self, keys: Iterable[bytes], topic: str | None = None) -> None:
+        self.keys = dict.fromkeys(keys)
+        self.topic = topic
+        self.by_short = {queue_key(key): key for key in self.keys}
+        """The keys by the form in which consumers store them."""
+        self._by_digest = {key_digest(key, topic): key for key in self.keys}
+        self._digest_size = len(key_digest(b"", topic))
+        self._full_digest_size = len(key_digest(b"", ""))
+        self._by_audited = {f"{word} {shown(key)} of "[:_AUDITED_MAX]: key for key in self.keys for word in ("key", "value")}
 
-    @property
-    def id(self) -> str | None:
-        """The key as a message's id. None if no message can have that."""
-        text = self.key.decode(errors="surrogateescape")
-        return text if text.isprintable() and is_name(text) else None
+    def key_in_digest(self, digests: bytes | None) -> bytes | None:
+        """Returns one of the keys that these joined digests stand for, if any."""
+        for begin in range(0, len(digests or b""), self._full_digest_size):
+            if digests and (key := self._by_digest.get(digests[begin : begin + self._digest_size])) is not None:
+                return key
+        return None
+
+    def key_in_audit(self, target: str) -> bytes | None:
+        """Returns the key that an audit row's target names, as in ``key 7 of shop.mail``, if it is one of these."""
+        beginnings = [target[: found.start() + len(" of ")] for found in re.finditer("(?= of )", target)]
+        return next((self._by_audited[one] for one in (*beginnings, target) if one in self._by_audited), None)
 
     def has_topic(self, record: Record) -> bool:
         """The copy in a dead-letter topic also counts for the topic from which it came."""
@@ -46,16 +64,22 @@ class Target(NamedTuple):
         return self.topic in (None, record.origin.topic, origin.rsplit(":", 2)[0])
 
     def has(self, record: Record, id: str) -> bool:
-        key = dict(record.headers).get(dead_letter_topic.KEY) if record.key is None else record.key
-        return (id == self.id if key is None else key == self.key) and self.has_topic(record)
+        return self.key_of(record, id) is not None and self.has_topic(record)
 
-    def has_step(self, instance: str, step: Step) -> bool:
-        sent = {message_id(instance, step.name, "do"): step.command, message_id(instance, step.name, "undo"): step.undo}
-        return any(
-            (id if one.key is None else one.key).encode() == self.key and self.topic in (None, one.topic)
-            for id, one in sent.items()
-            if one is not None
-        )
+    def key_of(self, record: Record, id: str) -> bytes | None:
+        """Returns the record's key, or else its id, if that is one of these keys."""
+        key = dict(record.headers).get(dead_letter_topic.KEY) if record.key is None else record.key
+        key = id.encode(errors="replace") if key is None and id else key
+        return key if key in self.keys else None
+
+    def keys_of_step(self, instance: str, step: Step) -> list[bytes]:
+        """Returns those of the keys that the step's command or its undo has."""
+        keys = [
+            (message_id(instance, step.name, "do" if one is step.command else "undo") if one.key is None else one.key).encode()
+            for one in (step.command, step.undo)
+            if one is not None and self.topic in (None, one.topic)
+        ]
+        return [key for key in keys if key in self.keys]
 
 
 def name_of(record: Record) -> Name:
@@ -118,6 +142,17 @@ class Unhandled(NamedTuple):
     consumer: str | None = None
     stuck: str | None = None
     """Why it cannot be given up now, and what to do."""
+    key: str | None = None
+    """Which of the keys it belongs to, if a row or a record tells that."""
+
+
+class TaskCall(NamedTuple):
+    """The call of a Django task that has one of the keys in its arguments or its result."""
+
+    id: str
+    topic: str
+    task: str
+    key: str
 
 
 @dataclass(slots=True)
@@ -139,6 +174,8 @@ class Survey:
     """Parked and dead messages with a version, which their entities must pass."""
     awaited: list[Name] = field(default_factory=list)
     """Requests whose callers wait."""
+    calls: dict[str, TaskCall] = field(default_factory=dict)
+    """By id. These are only reported, since the same text may mean something else in them."""
 
     def counts(self) -> Counter[tuple[str, str, str | None]]:
         """Returns the number of rows by service, table and topic."""

@@ -1,4 +1,4 @@
-"""Finds the records of a key at the brokers. They tie ids to the key after its rows are gone, and show what is unread."""
+"""Finds the records of keys at the brokers. They tie ids to a key after its rows are gone, and show what is unread."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from bothends.admin.console import Console
-from bothends.admin.erasure.survey import Arrival, Reader, Target, name_of
+from bothends.admin.erasure.calls import CallSearch
+from bothends.admin.erasure.survey import Arrival, Reader, Target, TaskCall, name_of
 from bothends.brokers.contract import Broker
 from bothends.codecs.debezium import unpacked
 from bothends.errors import ConfigError, PositionLost, PublishError
@@ -37,20 +38,33 @@ class TopicSearch:
     error: str | None = None
     has_key: bool = False
     _arrivals: list[tuple[RecordPosition, Arrival]] = field(default_factory=list)
+    unread_calls: list[tuple[Arrival, TaskCall]] = field(default_factory=list)
+    """The calls of tasks that have a key in their arguments, and that consumers' positions have not passed."""
+    _calls: list[tuple[RecordPosition, Arrival, TaskCall]] = field(default_factory=list)
     _read_until: dict[int, int] = field(default_factory=dict)
 
     def read(
-        self, target: Target, newest: int, found: Callable[[Record, Iterable[Name]], None], advance: Callable[[], object]
+        self,
+        target: Target,
+        calls: CallSearch,
+        newest: int,
+        found: Callable[[Record, Iterable[Name], bytes | None], None],
+        advance: Callable[[], object],
     ) -> list[Arrival]:
-        """Calls ``found`` with each new record of the key and its names. Returns what consumers' positions have not passed."""
+        """Calls ``found`` with each new record of a key, its names, and the key that a consumer's format gives it.
+        Returns what consumers' positions have not passed."""
         try:
             broker = self.console.answering_broker(self.service)
             if broker.features.positions and queue_of(self.topic) is None:
                 self.is_missing = broker.topic(self.topic).state == "missing"
                 for page in () if self.is_missing else self._new_pages(broker, newest):
                     for record in page:
-                        if names := self._note_record(target, unpacked(record)):
-                            found(record, names)
+                        plain = unpacked(record)
+                        names, key = self._note_record(target, plain)
+                        if names:
+                            found(record, names, key)
+                        elif (call := calls.in_record(plain)) is not None:
+                            self._calls += [(record.origin, it, call) for one in self.readers if (it := one.arrival(plain))]
                     advance()
                 self.is_log = True
             self.error = None
@@ -74,22 +88,24 @@ class TopicSearch:
                 yield page
                 self._read_until[lag.partition] = page[-1].origin.offset + 1
 
-    def _note_record(self, target: Target, record: Record) -> Collection[Name]:
-        """Returns the names of a record of the key, and none of any other. A consumer's format may give it a key and an id."""
+    def _note_record(self, target: Target, record: Record) -> tuple[Collection[Name], bytes | None]:
+        """Returns the names of a record of a key, and none of any other. A consumer's format may give it a key and an id."""
         name = name_of(record)
         is_ours = target.has(record, name[1])
         names = {name} if is_ours else set()
+        key = None
         for reader in self.readers:
             if not is_ours:
                 message = reader.declared.format and target.has_topic(record) and reader.envelope(record).message
-                if not message or (message.id != target.id if message.key is None else message.key != target.key):
+                if not message or (its := message.id.encode() if message.key is None else message.key) not in target.keys:
                     continue
+                key = its
                 names.add((message.source, message.id))
             if (arrival := reader.arrival(record)) is not None:
                 names.add(arrival.name)
                 self._arrivals.append((record.origin, arrival))
         self.has_key |= bool(names)
-        return names
+        return names, key
 
     def _read_positions(self, readers: Iterable[Reader]) -> dict[tuple[Reader, int], int]:
         """Returns the next offset of each consumer in each partition; -1 if it has stored none."""
@@ -100,5 +116,10 @@ class TopicSearch:
         }
 
     def _find_unread(self) -> list[Arrival]:
-        positions = self._read_positions({arrival.reader for _, arrival in self._arrivals})
-        return [one for origin, one in self._arrivals if origin.offset >= positions.get((one.reader, origin.partition), -1)]
+        positions = self._read_positions({found[1].reader for found in (*self._arrivals, *self._calls)})
+
+        def is_unread(origin: RecordPosition, arrival: Arrival) -> bool:
+            return origin.offset >= positions.get((arrival.reader, origin.partition), -1)
+
+        self.unread_calls = [(one, call) for origin, one, call in self._calls if is_unread(origin, one)]
+        return [one for origin, one in self._arrivals if is_unread(origin, one)]

@@ -161,6 +161,8 @@ class Effects:
                 if run is not None:
                     return run
                 continue
+            if not row.key and row.error == erased.ERROR:
+                raise _build_erased_error(effect.name)
             if row.key != key:
                 raise EffectNotAllowed(
                     f"ctx.once({effect.name!r}) was called with the idempotency key {row.key!r} before, and with {key!r} now: "
@@ -311,12 +313,16 @@ def _encode_result(codec: Codec, value: Any, name: str) -> bytes:
     return stored
 
 
+def _build_erased_error(name: str) -> Permanent:
+    return Permanent(
+        f"{name!r} was called before, and an operator has erased its result; it is not called again: discard this message",
+        reason="erased",
+    )
+
+
 def _require_stored_result(row: EffectRow | None, name: str) -> bytes:
     if row is not None and row.result is None and row.error == erased.ERROR:
-        raise Permanent(
-            f"{name!r} was called before, and an operator has erased its result; it is not called again: discard this message",
-            reason="erased",
-        )
+        raise _build_erased_error(name)
     if row is None or row.result is None:
         raise LookupError(f"the result of ctx.once({name!r}) is missing in the effects table: find out what deletes its rows")
     return bytes(row.result)

@@ -14,6 +14,7 @@ from bothends.core.times import rfc3339
 from bothends.stores import Store
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import KEY, Name
+from bothends.stores.common.requests import ASK
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.kept_events import now_s
 from bothends.stores.operations import saga_rows
@@ -43,10 +44,13 @@ __all__ = [
 _ID, _TYPE = 3, 5
 """Positions in a kept event."""
 _OF_CONSUMERS = "consumer {any:consumers}"
+_IS_OWN_KEY = f"name <> '(deadline)' and name <> '{ASK}' || key"
+"""Whether ``effects.key`` is the idempotency key of a ``ctx.once``. Other rows have a verdict there, or a request's id."""
 _RESULTS = {
     "effects": (
-        f"{_OF_CONSUMERS} and (message_id, source) in {{names}} and (result is not null or error not in ('', :error))",
-        "result = null, error = :error",
+        f"{_OF_CONSUMERS} and (message_id, source) in {{names}} and "
+        f"(result is not null or error not in ('', :error) or key <> '' and {_IS_OWN_KEY})",
+        f"result = null, error = :error, key = case when {_IS_OWN_KEY} then '' else key end",
     ),
     "inbox": (f"{_OF_CONSUMERS} and (id, source) in {{names}} and result <> :result", "result = :result"),
     "requests": (

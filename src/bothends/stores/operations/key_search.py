@@ -1,31 +1,32 @@
-"""Finds all rows that may belong to one key, for ``bothends erase``. Alone, and only reads.
+"""Finds all rows that may belong to some keys, for ``bothends erase``. Alone, and only reads.
 
-No index has the key, so tables are read along their primary keys, a bounded part with each statement. The conditions select
-too much, and the caller decides.
+No index has the key, so tables are read along their primary keys, a bounded part with each statement. That statement returns
+only a few short columns. They are compared with the keys here, so its cost does not depend on the number of keys. The rows
+that may match are then read by their primary keys. They are too many, and the caller decides.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
 import msgspec
 
 from bothends.codecs import erased
-from bothends.core.display import shown
-from bothends.core.key_digests import key_digest
+from bothends.core.message_names import TASK_TYPE
 from bothends.core.start_markers import Call
 from bothends.errors import ConfigError
 from bothends.message import Record
 from bothends.stores import Store, meta
 from bothends.stores.common.held import FIELDS
-from bothends.stores.common.parked_messages import Name
+from bothends.stores.common.sagas import COLUMNS, SagaRow, row_of
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.key_rows import record_from
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
-from bothends.stores.rows import queue_key
+from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
 __all__ = [
@@ -35,19 +36,28 @@ __all__ = [
     "EventRow",
     "EventTable",
     "Mention",
-    "Part",
     "ReceivedRow",
     "ReceivedTable",
     "Ref",
+    "Scan",
     "Wanted",
-    "digest_rows",
+    "audit_rows",
+    "audit_scan",
+    "candidates",
+    "digest_scan",
     "event_rows",
+    "event_scan",
     "kept_rows",
+    "kept_scan",
     "lane_owners",
-    "mentions",
+    "marked_calls",
     "received_rows",
+    "received_scan",
+    "resent_key_scan",
     "saga_instances",
+    "saga_scan",
     "task_calls",
+    "task_scan",
     "waiting_for_debezium",
 ]
 
@@ -86,21 +96,52 @@ _KEYS = {
     "inbox": ("id", "source"),  # of one consumer
     "requests": ("id", "source"),
     "sagas": ("consumer", "key"),
+    "tasks": ("id", "source"),
+    "resent_keys": ("consumer", "resend", "topic", "key"),
+    "audit": ("id",),
 }
 ROWS_READ, ROWS_RETURNED = 5_000, 100
 PAGES_READ, PAGES_RETURNED = 50, 4
 _MENTIONS_MAX = 10_000
 _RECORD = "topic, record_log, record_partition, record_offset, record_key, body, headers, timestamp_ms"
-_KEY = "cast(:key as {type:blob})"
-_ID = "cast(:id as {type:text})"
+_STORED_KEY = re.compile(rb"\xa3key(?=([\xa0-\xbf])|\xd9(.)|\xda(..))", re.DOTALL)
+"""In MessagePack, a field named ``key`` and the length of its text."""
+_MAY_BE_TASK = f"e.type in ('', '{TASK_TYPE}')"
+"""The copy of an event has its type only in its headers."""
 
 
 class Wanted(NamedTuple):
-    """Selects rows with ``key``, and rows without a key that have this ``id``, or ``marker`` in their headers."""
+    """Selects rows with one of ``keys``, and rows without a key that have one of them as their id or as a header's value."""
 
-    key: bytes | None
-    id: str | None
+    keys: Collection[bytes]
     marker: bytes
+    """Bytes that the headers or the page of each such row contain, and the body of each call of a task that is of interest.
+    The database leaves other rows out. Empty if there are no such bytes."""
+    header: str | None = None
+    """Also selects rows without a key that have a header of this name."""
+
+    def has_keyless(self, id: str | None, headers: bytes | None) -> bool:
+        if id is not None and id.encode() in self.keys:
+            return True
+        try:
+            return any(name == self.header or value in self.keys for name, value in unpack_headers(headers or b"\x90"))
+        except msgspec.DecodeError:  # the caller knows what a relay makes of such a row
+            return True
+
+
+class Scan(NamedTuple):
+    """Describes the search of one table. ``selects`` is called with the values of ``columns`` of each row."""
+
+    table: str
+    columns: str
+    selects: Callable[..., object]
+    params: Mapping[str, Any]
+    within: str = "true"
+
+    @property
+    def rows_at_once(self) -> int:
+        """The number of whole rows to read with one statement."""
+        return PAGES_RETURNED if self.table == "kept" else ROWS_RETURNED
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,17 +172,6 @@ class ReceivedRow:
     record: Record
 
 
-@dataclass(frozen=True, slots=True)
-class Part:
-    """What one part of a table has. ``after`` is where the next part begins; None at the end."""
-
-    after: Ref | None
-    events: Sequence[EventRow] = ()
-    received: Sequence[ReceivedRow] = ()
-    names: Sequence[Name] = ()
-    refs: Sequence[Ref] = ()
-
-
 class Mention(NamedTuple):
     """A row that has the key, and is no message."""
 
@@ -150,50 +180,68 @@ class Mention(NamedTuple):
     """If only some steps of a saga's instance have the key, their names follow its primary key."""
 
 
-def _read_part(
-    admin: AdminSteps, table: str, columns: str, condition: str, after: Ref | None, within: str = "true", **params: Any
-) -> Steps[tuple[list[tuple[Ref, tuple[Any, ...]]], Ref | None]]:
-    """Returns the primary key and the columns of the matching rows in the part behind ``after``, and the end of that part."""
+def candidates(admin: AdminSteps, scan: Scan, after: Ref | None) -> Steps[tuple[list[Ref], Ref | None]]:
+    """Returns the selected rows in the part of the table behind ``after``, and the end of that part, or None at the last."""
+    names = _KEYS[scan.table]
+    keys = ", ".join(f"e.{name}" for name in names)
+    read = PAGES_READ if scan.table == "kept" else ROWS_READ
+    params = {f"after_{n}": value for n, value in enumerate(after or ())}
+    behind = "true" if after is None else f"({keys}) > ({', '.join(f':{name}' for name in params)})"
+    # Only LIMIT ends a part. With an upper bound on several columns, PostgreSQL reads on while the first one is equal.
+    # The limit is a subquery, so that a planner without statistics walks the index. The outer one keeps the plan's cost low.
+    found = yield admin.sql(
+        f"select * from (select {keys}, {scan.columns} from {{s}}.{scan.table} e where {scan.within} and {behind} "
+        f"order by {keys} limit (select {read})) part limit {read}",
+        **scan.params,
+        **params,
+    )
+    size = len(names)
+    refs = [tuple(row[:size]) for row in found.rows if scan.selects(*row[size:])]
+    return refs, tuple(found.rows[-1][:size]) if len(found.rows) == read else None
+
+
+def _read(
+    admin: AdminSteps, table: str, columns: str, refs: Sequence[Ref], **params: Any
+) -> Steps[list[tuple[Ref, tuple[Any, ...]]]]:
+    """Returns the primary key and the columns of those of these rows that are still there."""
     names = _KEYS[table]
     keys = ", ".join(f"e.{name}" for name in names)
-    read, returned = (PAGES_READ, PAGES_RETURNED) if table == "kept" else (ROWS_READ, ROWS_RETURNED)
-
-    def bound(sign: str, name: str, ref: Ref | None) -> str:
-        if ref is None:
-            return "true"
-        params.update({f"{name}_{n}": value for n, value in enumerate(ref)})
-        return f"({keys}) {sign} ({', '.join(f':{name}_{n}' for n in range(len(ref)))})"
-
-    rows = f"from {{s}}.{table} e where {within} and {bound('>', 'after', after)}"
-    edge = yield admin.sql(f"select {keys} {rows} order by {keys} limit 1 offset {read - 1}", **params)
-    end = tuple(edge.rows[0]) if edge.rows else None
-    rows += f" and {bound('<=', 'end', end)}"
-    found = yield admin.sql(f"select {keys}, {columns} {rows} and ({condition}) order by {keys} limit {returned}", **params)
-    matches = [(tuple(row[: len(names)]), tuple(row[len(names) :])) for row in found.rows]
-    return matches, matches[-1][0] if len(matches) == returned else end
+    params |= {f"{name}_{n}": value for n, ref in enumerate(refs) for name, value in zip(names, ref, strict=True)}
+    chosen = " or ".join(" and ".join(f"e.{name} = :{name}_{n}" for name in names) for n in range(len(refs)))
+    found = yield admin.sql(f"select {keys}, {columns} from {{s}}.{table} e where {chosen} order by {keys}", **params)
+    return [(tuple(row[: len(names)]), tuple(row[len(names) :])) for row in found.rows]
 
 
-def event_rows(store: Store, table: EventTable, wanted: Wanted, after: Ref | None) -> Steps[Part]:
-    """A row that relays have passed has no ``state``, nor has a delayed event that was cancelled."""
-    admin = store.admin
-    matches, end = yield from _read_part(
-        admin,
-        table,
-        f"{_STATE[table]}, {AT_REST[table]}, {FIELDS}",
-        f"e.key = {_KEY} or e.key is null and (e.id = {_ID} or {admin.contains('e.headers', 'marker')})",
-        after,
-        **wanted._asdict(),
-        soon_s=DUE_SOON_S,
+def _has_marker(admin: AdminSteps, column: str, marker: bytes | str) -> str:
+    return admin.contains(column, "marker") if marker else f"{column} is not null"
+
+
+def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: Wanted) -> str:
+    """Returns three columns that only rows without a key have: the id, the headers, and whether it is a call of interest."""
+    is_call = "false" if wanted.header else f"{_MAY_BE_TASK} and {_has_marker(admin, 'e.body', wanted.marker)}"
+    return (
+        f"case when {key} is null then {id} end, "
+        f"case when {key} is null and {_has_marker(admin, 'e.headers', wanted.marker)} then e.headers end, "
+        f"{key} is null and {is_call}"
     )
+
+
+def event_scan(admin: AdminSteps, table: EventTable, wanted: Wanted) -> Scan:
+    def selects(key: bytes | None, id: str | None, headers: bytes | None, is_call: bool) -> bool:
+        return is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys
+
+    return Scan(table, f"e.key, {_if_keyless(admin, 'e.key', 'e.id', wanted)}", selects, {"marker": wanted.marker})
+
+
+def event_rows(store: Store, table: EventTable, refs: Sequence[Ref]) -> Steps[list[EventRow]]:
+    """A row that relays have passed has no ``state``, nor has a delayed event that was cancelled."""
+    matches = yield from _read(store.admin, table, f"{_STATE[table]}, {AT_REST[table]}, {FIELDS}", refs, soon_s=DUE_SOON_S)
     seqs = [ref[0] for ref, _ in matches if table == "outbox"]
     passed = (yield from store.erasure.passed_by_relays(seqs)) if seqs else set()
-    return Part(
-        end,
-        events=[
-            EventRow(ref, _as_fetched(*fields), "" if ref[0] in passed else state, bool(at_rest))
-            for ref, (state, at_rest, *fields) in matches
-        ],
-    )
+    return [
+        EventRow(ref, _as_fetched(*fields), "" if ref[0] in passed else state, bool(at_rest))
+        for ref, (state, at_rest, *fields) in matches
+    ]
 
 
 def _as_fetched(id: str, *fields: Any) -> tuple[Any, ...]:
@@ -201,71 +249,91 @@ def _as_fetched(id: str, *fields: Any) -> tuple[Any, ...]:
     return 0, 0, 0, id.encode(), *before, time.encode(), version, attributes, headers
 
 
-def kept_rows(admin: AdminSteps, wanted: Wanted, after: Ref | None) -> Steps[Part]:
-    """Returns all events of each page that has ``wanted.marker`` anywhere."""
-    matches, end = yield from _read_part(
-        admin, "kept", "at, events", admin.contains("e.events", "marker"), after, marker=wanted.marker
-    )
-    return Part(
-        end,
-        events=[EventRow(ref, tuple(row), kept_s=at) for ref, (at, page) in matches for row in msgspec.msgpack.decode(page)],
-    )
+def kept_scan(admin: AdminSteps, wanted: Wanted) -> Scan:
+    return Scan("kept", _has_marker(admin, "e.events", wanted.marker), bool, {"marker": wanted.marker})
 
 
-def received_rows(admin: AdminSteps, table: ReceivedTable, wanted: Wanted, after: Ref | None) -> Steps[Part]:
+def kept_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[EventRow]]:
+    """Returns all events of these pages."""
+    matches = yield from _read(admin, "kept", "at, events", refs)
+    return [EventRow(ref, tuple(row), kept_s=at) for ref, (at, page) in matches for row in msgspec.msgpack.decode(page)]
+
+
+def received_scan(admin: AdminSteps, table: ReceivedTable, wanted: Wanted, short_keys: Collection[bytes]) -> Scan:
+    """``short_keys`` are the keys as ``queue_key`` shortens them."""
+
+    def selects(short: bytes | None, key: bytes | None, id: str | None, headers: bytes | None, is_call: bool) -> bool:
+        return short in short_keys or (is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys)
+
+    keyless = _if_keyless(admin, "e.record_key", "e.id" if table == "parked" else "e.message_id", wanted)
+    return Scan(table, f"case when e.keyed then e.key end, e.record_key, {keyless}", selects, {"marker": wanted.marker})
+
+
+def received_rows(admin: AdminSteps, table: ReceivedTable, refs: Sequence[Ref]) -> Steps[list[ReceivedRow]]:
     """Leaves out dead letters that are erased already."""
-    id, state, unerased = ("id", "'parked'", "true") if table == "parked" else ("message_id", "state", "error <> :erased")
-    matches, end = yield from _read_part(
-        admin,
-        table,
-        f"consumer, source, {id}, {state}, reason, case when keyed then key end, {_RECORD}",
-        f"(record_key = {_KEY} or keyed and key = cast(:short as {{type:blob}}) or record_key is null "
-        f"and ({id} = {_ID} or {admin.contains('headers', 'marker')})) and {unerased}",
-        after,
-        **wanted._asdict(),
-        short=None if wanted.key is None else queue_key(wanted.key),
-        erased=erased.ERROR,
-    )
-    return Part(
-        end,
-        received=[
-            ReceivedRow(ref, consumer, source, message_id, its_state, reason, key, record_from(*record))
-            for ref, (consumer, source, message_id, its_state, reason, key, *record) in matches
-        ],
+    id, state = ("id", "'parked'") if table == "parked" else ("message_id", "state")
+    columns = f"error, consumer, source, {id}, {state}, reason, case when keyed then key end, {_RECORD}"
+    matches = yield from _read(admin, table, columns, refs)
+    return [
+        ReceivedRow(ref, consumer, source, message_id, its_state, reason, key, record_from(*record))
+        for ref, (error, consumer, source, message_id, its_state, reason, key, *record) in matches
+        if table == "parked" or error != erased.ERROR
+    ]
+
+
+def digest_scan(table: DigestTable, consumer: int | None, selects: Callable[[bytes | None], bool]) -> Scan:
+    """Selects rows by their digest of a key. The inbox is read for one ``consumer``."""
+    return Scan(
+        table, "e.key_digest", selects, {"consumer": consumer}, "true" if consumer is None else "e.consumer = :consumer"
     )
 
 
-def digest_rows(admin: AdminSteps, table: DigestTable, consumer: int | None, digest: bytes, after: Ref | None) -> Steps[Part]:
-    """Returns the messages of the rows that have this digest of a key. The inbox is read for one ``consumer``."""
-    matches, end = yield from _read_part(
-        admin,
-        table,
-        "e.source, e.message_id" if table == "effects" else "e.source, e.id",
-        admin.contains("e.key_digest", "digest"),
-        after,
-        "true" if consumer is None else "e.consumer = :consumer",
-        consumer=consumer,
-        digest=digest,
-    )
-    return Part(end, names=[(source, id) for _, (source, id) in matches])
+def saga_scan(admin: AdminSteps, wanted: Wanted, ids: Collection[str]) -> Scan:
+    """Selects the instances of the keys, those that seem to have stored a message of one, and those with these ids."""
+
+    def selects(key: bytes, id: str, has_marker: bool) -> bool:
+        return has_marker or key in wanted.keys or id in ids
+
+    return Scan("sagas", f"e.key, e.id, {_has_marker(admin, 'e.record', wanted.marker)}", selects, {"marker": wanted.marker})
 
 
-def saga_instances(admin: AdminSteps, key: bytes, id: str, after: Ref | None) -> Steps[Part]:
-    """Returns the instances that seem to have stored a message of this key, and the one with this id."""
-    marker = msgspec.msgpack.encode("key") + msgspec.msgpack.encode(key.decode(errors="replace"))
-    condition = f"e.id = {_ID} or {admin.contains('e.record', 'marker')}"
-    matches, end = yield from _read_part(admin, "sagas", "e.id", condition, after, marker=marker, id=id)
-    return Part(end, refs=[ref for ref, _ in matches])
+def saga_instances(
+    admin: AdminSteps, wanted: Wanted, ids: Collection[str], refs: Sequence[Ref]
+) -> Steps[list[tuple[Ref, SagaRow]]]:
+    """Decodes only those that may concern the keys, so that a damaged instance of another key stops nothing."""
+    found = yield from _read(admin, "sagas", f"e.id, e.record, {COLUMNS}", refs)
+    return [
+        (ref, row_of(row))
+        for ref, (id, record, *row) in found
+        if ref[1] in wanted.keys or id in ids or any(key in wanted.keys for key in _stored_keys(record))
+    ]
 
 
-def task_calls(admin: AdminSteps, id: str) -> Steps[list[tuple[str, str]]]:
-    """Returns source and topic of the calls with this id that are not erased."""
-    found = yield admin.sql("select source, topic, call from {s}.tasks where id = :id limit 100", id=id)
-    return [(source, topic) for source, topic, call in found.rows if not json.loads(call).get("erased")]
+def _stored_keys(record: bytes) -> Iterator[bytes]:
+    for found in _STORED_KEY.finditer(record):
+        short, longer = found[1], found[2] or found[3] or b""
+        begin = found.end() + 1 + len(longer)
+        yield record[begin : begin + (short[0] & 0x1F if short else int.from_bytes(longer))]
 
 
-def waiting_for_debezium(admin: AdminSteps, key: bytes) -> Steps[list[tuple[str, str, str]]]:
-    """Returns topic, source and id of events that Debezium has not confirmed, and that have this key, or no key and this id.
+def task_scan(admin: AdminSteps, wanted: Wanted) -> Scan:
+    """Selects the calls whose id is a key, and those that may have one in their arguments or their result."""
+    marker = wanted.marker.decode() if wanted.marker.isascii() else ""  # this table's JSON escapes all other characters
+    has_marker = f"{_has_marker(admin, 'e.call', marker)} or {_has_marker(admin, 'e.outcome', marker)}"
+    return Scan("tasks", f"e.id, {has_marker}", lambda id, has: has or id.encode() in wanted.keys, {"marker": marker})
+
+
+def task_calls(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, str, str, dict[str, Any]]]]:
+    """Returns source, id, topic and content of those of these calls that are not erased. The content has the ``value`` too."""
+    calls = [
+        (source, id, topic, json.loads(call) | {"value": json.loads(outcome or "{}").get("value")})
+        for (id, source), (topic, call, outcome) in (yield from _read(admin, "tasks", "topic, call, outcome", refs))
+    ]
+    return [one for one in calls if not one[3].get("erased")]
+
+
+def waiting_for_debezium(admin: AdminSteps, keys: Collection[bytes]) -> Steps[list[tuple[str, str, str]]]:
+    """Returns topic, source and id of events that Debezium has not confirmed, and that have one of these as their key or id.
     An outbox without its mark has none. Raises ConfigError if this role cannot read them."""
     if not admin.dialect.has_log or not (yield admin.sql("select 1 from {s}.meta where name = :row", row=meta.DEBEZIUM)).rows:
         return []
@@ -277,7 +345,9 @@ def waiting_for_debezium(admin: AdminSteps, key: bytes) -> Steps[list[tuple[str,
             f"this role cannot see what waits for Debezium; let the tables' owner run: grant select on {table} to {role}"
         )
     found = yield admin.sql(
-        f"select topic, source, id from {{s}}.debezium_outbox where coalesce(key, id) = :key limit {ROWS_READ}", key=key
+        "select topic, source, id from {s}.debezium_outbox "
+        f"where coalesce(key, id) in (select unnest(cast(:keys as bytea[]))) limit {ROWS_READ}",
+        keys=list(keys),
     )
     return [(topic, bytes(source or b"").decode(), bytes(id or b"").decode()) for topic, source, id in found.rows]
 
@@ -290,33 +360,30 @@ def lane_owners(admin: AdminSteps) -> Steps[list[tuple[int, int, str, bool]]]:
     return [(lane, relay, process, bool(lasts)) for lane, relay, process, lasts in found.rows]
 
 
-def mentions(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[list[Mention]]:
-    """Returns the rows of the small tables that name the key."""
-    found: list[Mention] = []
-    short = queue_key(key)
+def marked_calls(admin: AdminSteps) -> Steps[list[tuple[bytes | None, Mention]]]:
+    """Returns the rows of ``runs`` and ``sessions`` that name a call, each with its key as ``queue_key`` shortens it."""
     runs = yield admin.sql(f"select id, call from {{s}}.runs where call <> '' order by id desc limit {_MENTIONS_MAX}")
-    found += [Mention("runs", (id, call)) for id, call in runs.rows if _key_of(call) == short]
+    found = [(_key_of(call), Mention("runs", (id, call))) for id, call in runs.rows]
     if admin.dialect.has_server:
         sessions = yield admin.sql(f"select name, call from {{s}}.sessions where call <> '' limit {_MENTIONS_MAX}")
-        found += [Mention("sessions", (name, call)) for name, call in sessions.rows if _key_of(call) == short]
-    probed = yield admin.sql("select distinct topic from {s}.resent_keys where key = :key", key=short)
-    found += [Mention("resent_keys", (one, short)) for (one,) in probed.rows if topic in (None, one)]
-    steered = yield admin.sql(
-        f"select id from {{s}}.audit where substr(verb, 1, 10) = 'scheduled ' and {admin.contains('detail', 'digest')} "
-        f"limit {_MENTIONS_MAX}",
-        digest=key_digest(key, topic).hex(),
-    )
-    found += [Mention("audit", (id, "scheduled")) for (id,) in steered.rows]
-    audited = yield admin.sql(
-        "select id, detail from {s}.audit where (verb in ('keys retry', 'keys skip', 'keys replace', 'keys advance') "
-        "and substr(target, 1, length(cast(:target as {type:text}))) = :target) or (verb = 'consumers drop' "
-        f"and substr(target, 1, length(cast(:value as {{type:text}}))) = :value) limit {_MENTIONS_MAX}",
-        value=f"value {shown(key)} of ",
-        target=f"key {shown(key)} of "[:1_000],
-    )
-    return found + [
-        Mention("audit", (id, "keys")) for id, detail in audited.rows if topic in (None, json.loads(detail).get("topic", topic))
-    ]
+        found += [(_key_of(call), Mention("sessions", (name, call))) for name, call in sessions.rows]
+    return found
+
+
+def resent_key_scan(short_keys: Collection[bytes]) -> Scan:
+    return Scan("resent_keys", "e.key", short_keys.__contains__, {})
+
+
+def audit_scan() -> Scan:
+    """Selects the rows of commands that name a key, or a limit's value."""
+    verbs = "'keys retry', 'keys skip', 'keys replace', 'keys advance', 'consumers drop'"
+    return Scan("audit", f"substr(verb, 1, 10) = 'scheduled ' or verb in ({verbs})", bool, {})
+
+
+def audit_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[int, str, str, dict[str, Any]]]]:
+    """Returns id, verb, target and detail."""
+    found = yield from _read(admin, "audit", "verb, target, detail", refs)
+    return [(id, verb, target, json.loads(detail)) for (id,), (verb, target, detail) in found]
 
 
 def _key_of(text: str) -> bytes | None:

@@ -1,0 +1,61 @@
+"""Looks for keys in the arguments of Django tasks. A call has no key, so this can only suggest whose it is."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from typing import Any
+
+from bothends.admin.erasure.survey import TaskCall, name_of
+from bothends.core.display import shown
+from bothends.core.message_names import TASK_TYPE
+from bothends.message import Record
+
+__all__ = ["CallSearch"]
+
+_TOKEN = re.compile(r"[^\W_]+|.", re.DOTALL)
+"""A run of letters and digits, or any other character."""
+
+
+class CallSearch:
+    """Finds a key as a value, or as whole words in a text: 7 is in ``"/customers/7/"``, and not in 17."""
+
+    def __init__(self, keys: Iterable[bytes]) -> None:
+        self._texts = {key.decode(errors="surrogateescape"): key for key in keys}
+        self._lengths: dict[str, set[int]] = {}
+        """The number of tokens in each key, by its first one."""
+        for text in self._texts:
+            if tokens := _TOKEN.findall(text):
+                self._lengths.setdefault(tokens[0], set()).add(len(tokens))
+
+    def in_record(self, record: Record) -> TaskCall | None:
+        """Returns None unless the record is a call with one of the keys. A body that is no call's JSON is searched as text."""
+        if record.key is not None or not record.value or dict(record.headers).get("ce_type") != TASK_TYPE.encode():
+            return None
+        try:
+            call = json.loads(record.value)
+        except (ValueError, RecursionError):
+            call = None
+        content = call if isinstance(call, dict) else {"args": record.value.decode(errors="replace")}
+        return self.in_content(name_of(record)[1], record.origin.topic, content)
+
+    def in_content(self, id: str, topic: str, call: dict[str, Any]) -> TaskCall | None:
+        values = [call.get("args"), call.get("kwargs"), call.get("value")]
+        while values:
+            value = values.pop()
+            if isinstance(value, dict):
+                values += [*value, *value.values()]
+            elif isinstance(value, list):
+                values += value
+            elif value is not None and (key := self._in_text(str(value))) is not None:
+                return TaskCall(id, topic, str(call.get("task", "")), str(shown(key)))
+        return None
+
+    def _in_text(self, text: str) -> bytes | None:
+        tokens = _TOKEN.findall(text)
+        for begin, token in enumerate(tokens):
+            for length in self._lengths.get(token, ()):
+                if (key := self._texts.get("".join(tokens[begin : begin + length]))) is not None:
+                    return key
+        return None
