@@ -154,11 +154,14 @@ def test_a_body_that_cannot_be_read_is_not_taken_in_silence(bothends: Cli, shelf
     shelf.sql("update {s}.dead_letters set headers = :headers", headers=pack_headers(list(envelope.items())))
     (project / "wrong.json").write_text('{"order_id": 5}')
     (project / "right.json").write_text('{"order_id": "5"}')
-    bothends("dead", "edit", number, "--body", "wrong.json", "--redrive", "--yes", status=2)
-    assert "it would be dead again at once" in bothends.err
-    answer = bothends.json("dead", "edit", number, "--body", "wrong.json", "--yes")
-    assert "order_id" in answer["problem"]
-    assert "with this body the message cannot be read" in bothends.err
+    (project / "empty.json").write_text("\n")
+    before = shelf.one("select body from {s}.dead_letters")
+    for file, said in (("wrong.json", "order_id"), ("empty.json", "the new body is empty")):
+        bothends("dead", "edit", number, "--body", file, "--yes", status=2)
+        assert said in bothends.err
+    bothends("keys", "replace", "k1", "--outbox", "--body", "empty.json", "--yes", status=2)
+    assert "the new body is empty" in bothends.err
+    assert shelf.one("select body from {s}.dead_letters") == before
     assert bothends.json("dead", "edit", number, "--body", "right.json", "--yes")["problem"] is None
 
 

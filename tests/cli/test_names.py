@@ -166,4 +166,6 @@ def test_a_number_that_is_not_dead_in_the_outbox_is_refused(bothends: Cli, shelf
         assert f"no event {number} is dead in the outbox" in bothends.err
         assert "do: `bothends dead list --outbox`" in bothends.err
     assert shelf.audits() == []
+    bothends("dead", "redrive", "5", "--outbox", "--wait", *CHANGE, status=2)
+    assert "apply only to dead letters" in bothends.err
     assert bothends.json("dead", "redrive", "5", "5", "--outbox", *CHANGE) == {"total": 1, "more": False, "requested": 1}

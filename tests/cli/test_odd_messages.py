@@ -62,6 +62,20 @@ def test_a_traceback_in_a_text_log_does_not_steer_the_terminal():
     assert_inert(TextFormatter().format(record))
 
 
+def test_a_body_with_unusual_characters_is_shown_as_text(bothends, shelf):
+    text = "12\u00a0kg, Stra\u00ad\u00dfe, \U0001f469\u200d\U0001f4bb, \ufffd"
+    shelf.letter(body=f"{text}\x9b\u202e".encode())
+    assert rf"{text}\x9b\u202e" in bothends("dead", "show", "1")
+    assert body_of(text.encode())["text"] == text
+
+
+def test_an_edit_that_changes_nothing_leaves_a_tombstone(bothends, shelf, monkeypatch):
+    shelf.letter(body=None)
+    monkeypatch.setenv("VISUAL", "true")
+    assert not bothends.json("dead", "edit", "1")["changed"]
+    assert shelf.one("select body from {s}.dead_letters") is None
+
+
 @pytest.mark.parametrize("shape", DEEP)
 def test_deep_json_is_shown_as_it_is(bothends, shelf, shape):
     shelf.letter(body=DEEP[shape])

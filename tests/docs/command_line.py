@@ -33,6 +33,7 @@ written as `\\x1b`, here and in text logs, so that they cannot steer the termina
 With `--json`, what your application prints goes to stderr, and a command that ends with an error prints nothing on stdout.
 
 **A new body** for `dead edit` or `keys replace` has a [limit](limits.md). A byte order mark at its start is dropped.
+A body that is empty, or that the consumer cannot decode, is refused.
 
 **`bothends --version`** prints the version, the commit if pip or uv installed it from git, and the versions of the tables and
 of the embedded log that it writes.

@@ -280,6 +280,7 @@ def test_events_are_chosen_by_topic_time_key_and_id_and_a_dry_run_sends_none(end
         )
     ] == [4, 3, 2, 2, 3, 2, 1, 4, 4]
     assert counted("--id", "a1", "--id", "typo", status=1)["not_kept"] == ["event typo"]
+    assert counted("--key", "a", "--key", "typo", status=1)["not_kept"] == ["key typo"]
     assert counted("--topic", ends.topic, "--manifests", "1-999999", status=1)["not_kept"][0].endswith("-999999")
     assert ends.sql("select count(*) from {s}.audit", 0) == [(0,)]
     assert not [one for one in ends.sent if resent.find(one.headers)]

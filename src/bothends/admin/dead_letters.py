@@ -11,7 +11,7 @@ from bothends.asking.reply_rows import is_over
 from bothends.codecs import erased
 from bothends.codecs.requests import FAILED, REPLY_TO, Failed, Reply
 from bothends.core.begun import failed_runs
-from bothends.core.display import shown
+from bothends.core.display import as_text, shown
 from bothends.message import Record
 from bothends.repairs.dead_letters import Filter, hex_of, letter_of, no_such_letter, selection_of, split_mark
 from bothends.stores.contract import AdminSteps
@@ -107,14 +107,11 @@ def _ended(letter: DeadLetter, changed_at: str) -> str | None:
 
 
 def _text(value: bytes | None) -> str | None:
-    """Returns at most ``TEXT_MAX`` bytes: unchanged if they are printable text, else as base64."""
+    """Returns at most ``TEXT_MAX`` bytes: unchanged if they are text, else as base64."""
     if value is None:
         return None
     part = bytes(value[:TEXT_MAX])
-    lines = part.decode("utf-8", "replace").split("\n")
-    if "\ufffd" not in lines[-1] and all(line.rstrip("\r").replace("\t", "").isprintable() for line in lines):
-        return "\n".join(lines)
-    return shown(part)
+    return as_text(part, is_cut=len(value) > TEXT_MAX) or shown(part)
 
 
 def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record]]:

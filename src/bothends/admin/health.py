@@ -58,7 +58,7 @@ _DUPLICATES: tuple[tuple[_Duplicate, str, str], ...] = (
         "copies",
         "they stand in the topic more than once",
         "a producer or relay publishes again: see in its log whether it restarts or runs into timeouts; "
-        "no effect happens twice",
+        "a consumer with an inbox drops the copies",
     ),
     (
         "redelivered",

@@ -18,7 +18,7 @@ from bothends.admin.steering import fate
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.requests import is_reply_topic
-from bothends.core.display import shown
+from bothends.core.display import as_text, shown
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.ids import derived_id, instance_id, saga_event_id
 from bothends.legacy.formats import as_carried
@@ -149,7 +149,7 @@ def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[di
     if found is None:
         return None
     headers = unpack_headers(found.headers) if found.headers else []
-    return {"body": found.body, "headers": [[name, shown(value)] for name, value in headers]}
+    return {"body": found.body, "headers": [[name, as_text(value) or shown(value)] for name, value in headers]}
 
 
 def of_event(console: Console, service: str | None, event_id: str) -> list[dict[str, Any]]:

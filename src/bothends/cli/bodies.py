@@ -11,21 +11,20 @@ from codecs import BOM_UTF8
 from pathlib import Path
 from typing import BinaryIO
 
-from bothends.cli.output import WrongUse, note
+from bothends.cli.output import WrongUse
 from bothends.core.relay_rules import BODY_MAX
 from bothends.message import Record
 from bothends.service import Consumer
 
-__all__ = ["in_editor", "read_body", "warn_unreadable"]
+__all__ = ["check_readable", "in_editor", "read_body"]
 
 
-def warn_unreadable(consumer: Consumer | None, record: Record, body: bytes | None) -> str | None:
-    """Warns if the consumer could not decode ``record`` with this body, since it would fail again. Returns the reason."""
+def check_readable(consumer: Consumer | None, record: Record, body: bytes | None) -> None:
+    """Raises WrongUse if the consumer could not decode ``record`` with this body."""
     from bothends.handling.transactions.delivery import problem_with
 
     if (problem := problem_with(consumer, record, body)) is not None:
-        note(f"with this body the message cannot be read: {problem}")
-    return problem
+        raise WrongUse(f"with this body the message cannot be read, so nothing was changed: {problem}; correct the body")
 
 
 def read_body(path: Path) -> bytes:
@@ -51,13 +50,16 @@ def in_editor(old: bytes) -> bytes:
         if done.returncode:
             raise WrongUse(f"the editor ended with status {done.returncode}; nothing was changed")
         with open(file.name, "rb") as saved:
-            new = _body_in(saved)
+            new = _body_in(saved, may_be_empty=not old.strip())
     return old if new == old.removeprefix(BOM_UTF8) else new
 
 
-def _body_in(file: BinaryIO) -> bytes:
-    """Reads a body without the byte order mark that some editors write. Raises WrongUse if it is too large."""
+def _body_in(file: BinaryIO, *, may_be_empty: bool = False) -> bytes:
+    """Reads a body without the byte order mark that some editors write. Raises WrongUse if it is empty or too large."""
     body = file.read(BODY_MAX + 1)
     if len(body) > BODY_MAX:
         raise WrongUse(f"the new body is larger than {BODY_MAX:,} bytes, so nothing was changed; give a smaller one")
-    return body.removeprefix(BOM_UTF8)
+    body = body.removeprefix(BOM_UTF8)
+    if not body.strip() and not may_be_empty:
+        raise WrongUse("the new body is empty, so nothing was changed; give the whole body that the message should have")
+    return body

@@ -72,7 +72,8 @@ def build(arguments: Sequence[str] = ()) -> typer.Typer:
         add_completion=True,
         pretty_exceptions_enable=False,
         rich_markup_mode=None,
-        help="Reliable events between services: state and event commit together, every event arrives, nothing happens twice.",
+        help="Reliable events between services: a change and its event commit together, every event arrives at least once, "
+        "and its effect in your database happens once.",
     )
     app.callback()(_options)
     for verb, module in _COMMANDS.items():

@@ -16,7 +16,7 @@ from bothends.admin.console import Console, Database, actor, console
 from bothends.admin.dead_letters import LIST_MAX, letters, record_of, show
 from bothends.admin.diffs import diff
 from bothends.admin.keys import later_versions
-from bothends.cli.bodies import in_editor, read_body, warn_unreadable
+from bothends.cli.bodies import check_readable, in_editor, read_body
 from bothends.cli.dead_redrive import MORE_MATCH, redrive_letters
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes, duration_option
@@ -212,6 +212,11 @@ def redrive_(
     """Run dead letters again, each before the messages of its key that wait."""
     if wait and detach:
         raise WrongUse("--wait and --detach contradict each other; give one of them")
+    if outbox_ and (consumer or wait or rate or effect or skip_overtaken or stop_after_failures):
+        raise WrongUse(
+            "--consumer, --wait, --rate, --effect, --skip-overtaken and --stop-after-failures apply only to dead letters; "
+            "leave them out with --outbox"
+        )
     wanted = Filter(
         ids=ids or (),
         fingerprint=fingerprint,
@@ -387,24 +392,23 @@ def edit_(
         editable = database.redactor.editable(old)
         typed = read_body(body) if body is not None else in_editor(editable)
         new = database.redactor.restored(old, typed)
-        changed = diff(editable, typed) if new != old else []
+        changed = new != old and typed != editable
+        lines = diff(editable, typed) if changed else []
+        stored = new if changed else record.value  # a tombstone stays one
         if not json:
-            echo("\n".join(changed) or "no difference")
-        problem = warn_unreadable(found.declared(consumer_name), record, new)
-        if problem is not None and then_redrive:
-            raise WrongUse(
-                "it would be dead again at once, so nothing was changed; correct the body, or save it without --redrive"
-            )
+            echo("\n".join(lines) or ("only the line ends differ" if changed else "no difference"))
+        if changed or then_redrive:
+            check_readable(found.declared(consumer_name), record, stored)
         chosen = database.ask_list(letters(admin, Filter(ids=[id_], states=("open", "discarded")))) if then_redrive else []
         overtaken = bool(sort(database.connection, admin, found.broker_of, chosen).overtaken)
         if overtaken and not json:
             say("overtaken: later events of its key may have been handled, so it will run out of order")
         if changed or then_redrive:
-            does = " and ".join(["give it this body"] * bool(changed) + ["run its message again"] * then_redrive)
+            does = " and ".join(["give it this body"] * changed + ["run its message again"] * then_redrive)
             ask(f"Dead letter {id_} of {consumer_name}: {does}?", yes)
 
         def both() -> Steps[Outcome | None]:
-            yield from edit(admin, id_, new, actor(by, reason))
+            yield from edit(admin, id_, stored, actor(by, reason))
             return (yield from redrive(admin, id_, actor(by, reason))) if then_redrive else None
 
         outcome = database.transact(both)
@@ -412,9 +416,9 @@ def edit_(
         as_json(
             {
                 "id": id_,
-                "changed": bool(changed),
-                "diff": changed,
-                "problem": problem,
+                "changed": changed,
+                "diff": lines,
+                "problem": None,
                 "redrive": outcome,
                 "overtaken": overtaken,
             }

@@ -11,7 +11,7 @@ import typer
 from bothends.admin import keys as operations
 from bothends.admin import outbox
 from bothends.admin.console import actor, console
-from bothends.cli.bodies import read_body, warn_unreadable
+from bothends.cli.bodies import check_readable, read_body
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import WrongUse, as_json, ask, duration, fields, for_names, note_cut, say, table
@@ -150,7 +150,7 @@ def _change(
         if verb == "replace" and name is not None:
             record = database.ask(operations.record_of_head(admin, name, raw, topic=topic))
             if record is not None:
-                warn_unreadable(found.declared(name), record, body)
+                check_readable(found.declared(name), record, body)
         owner = name or "the outbox"
         ask(f"{verb.capitalize()} key {key} of {owner}?", yes)
         said = database.transact(steps)

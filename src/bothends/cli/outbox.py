@@ -61,7 +61,8 @@ def resend_(
     json: Json = False,
 ) -> None:
     """Publish kept events again, with their ids. A consumer handles those that it has never had; one that it may have had, or
-    whose key has gone on, becomes a dead letter. Needs Service(outbox_keep=...). Exit 1 if an id or manifest is not kept."""
+    whose key has gone on, becomes a dead letter. Needs Service(outbox_keep=...). Exit 1 if an id, key or manifest is not
+    kept."""
     options = ResendOptions(resend_request.addressees(to or [], everyone=everyone), rate, first)
     request = resend_request.ResendRequest(service, source, topic, since, until, keys or [], ids or [], manifests)
     with console(app_) as found, ExitStack() as stack:

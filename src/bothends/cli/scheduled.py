@@ -13,7 +13,7 @@ from bothends.admin.scheduled import Found, Page, Places, Scheduled, Search
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import WrongUse, as_json, ask, copyable, duration, echo, fields, note, progress, table
-from bothends.core.display import indented, parse, shown
+from bothends.core.display import as_text, indented, parse, shown
 from bothends.repairs.audit import Actor
 from bothends.repairs.errors import NotThere
 from bothends.stores.operations.scheduled_rows import Entry
@@ -96,7 +96,7 @@ def show(
             raise NotThere(f"{timer or event_id!r} is not scheduled; `bothends scheduled list` shows what is")
         [row] = scheduled.described([one])
         body, headers = scheduled.content_of(one)
-    pairs = [[name, shown(value)] for name, value in headers]
+    pairs = [[name, as_text(value) or shown(value)] for name, value in headers]
     if json:
         as_json({**row, "headers": pairs, "body": _text_of(body)})
         return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from codecs import BOM_UTF8
+from codecs import BOM_UTF8, getincrementaldecoder
 from collections.abc import Iterable
 from typing import overload
 
@@ -13,11 +13,12 @@ import msgspec
 
 from bothends.errors import ConfigError
 
-__all__ = ["FRAME", "LIBRARY", "amount", "indented", "letters_of", "parse", "rounded", "shown", "size", "users_line"]
+__all__ = ["FRAME", "LIBRARY", "amount", "as_text", "indented", "letters_of", "parse", "rounded", "shown", "size", "users_line"]
 
 _PREFIX = "base64:"
 _INDENTATION_MAX = 300_000
 _STRUCTURE = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|[][{},]')
+_BINARY = re.compile("[\x00-\x08\x0e-\x1f\x7f]")
 FRAME = re.compile(r'^  File "')
 LIBRARY = re.compile(r'^  File ".*/(site-packages|lib/python3\.\d+)/')
 
@@ -53,6 +54,16 @@ def shown(key: bytes | memoryview | None) -> str | None:
     if (text or not key) and text.isprintable() and not text.startswith(_PREFIX):
         return text
     return _PREFIX + base64.b64encode(key).decode()
+
+
+def as_text(value: bytes, *, is_cut: bool = False) -> str | None:
+    """Returns a body or a header as text, or None if it is not UTF-8 or has control characters that no text has. A cut may
+    have split the last character. The result still needs escaping for a terminal or a page."""
+    try:
+        text = getincrementaldecoder("utf-8")().decode(value, final=not is_cut)
+    except UnicodeDecodeError:
+        return None
+    return None if _BINARY.search(text) else text
 
 
 def parse(text: str) -> bytes:

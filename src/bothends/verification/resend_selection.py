@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from bothends.core.display import shown
 from bothends.core.relay_rules import EVERY_LANE, Stream, merge
 from bothends.relay.records import ID, KEY, SOURCE, TOPIC, TYPE
 from bothends.stores import Store, kept_events
@@ -60,7 +61,8 @@ class ResendSelection:
     manifests: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
     """By topic, the ranges of manifests all of whose events are chosen. They are sent again too."""
     not_kept: list[str] = field(default_factory=list)
-    """What was asked for by id or number, and is not there."""
+    """What was asked for by id, key or number, and is not there."""
+    keys_found: set[bytes | None] = field(default_factory=set)
 
     def close(self) -> None:
         self.plan.close()
@@ -82,6 +84,7 @@ def select_events(
         if first is not None:
             _add_pages(store, run, selection, first - 1, selection.after, searched)
         selection.not_kept += [f"event {id}" for id in sorted(criteria.ids) if not selection.plan.has(id)]
+        selection.not_kept += [f"key {shown(key)}" for key in sorted(criteria.keys - selection.keys_found)]
         _add_manifests(store, run, selection)
     except BaseException:
         selection.close()
@@ -102,6 +105,8 @@ def _add_pages(
         for head in heads:
             wanted = head.id <= selection.after and criteria.has_page(head)
             names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
+            if wanted and criteria.keys:
+                selection.keys_found.update(key for key, id in names if criteria.has_event(key, id))
             selection.plan.add(
                 Planned(head.topic, key, id, head.id, position, wanted and criteria.has_event(key, id), head.at)
                 for position, (key, id) in enumerate(names)

@@ -8,7 +8,7 @@ import msgspec
 
 from bothends.admin.console import Console
 from bothends.admin.diffs import diff
-from bothends.core.display import indented
+from bothends.core.display import as_text, indented
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.handling.transactions.delivery import problem_with
@@ -26,10 +26,9 @@ def body_of(body: bytes | None) -> dict[str, Any]:
     if body is None:
         return {"format": "tombstone", "bytes": 0, "cut": False, "text": ""}
     cut = len(body) > SHOWN_MAX
-    text = body[:SHOWN_MAX].decode(errors="surrogateescape")[: -3 if cut else None]  # the cut may split a character
     if not cut and (json := indented(body)) is not None:
         return {"format": "json", "bytes": len(body), "cut": False, "text": json}
-    if "".join(text.split()).isprintable():
+    if (text := as_text(body[:SHOWN_MAX], is_cut=cut)) is not None:
         return {"format": "text", "bytes": len(body), "cut": cut, "text": text}
     rows = [(at, body[at : at + 16]) for at in range(0, min(len(body), _HEX_MAX), 16)]
     return {
@@ -73,6 +72,8 @@ def edited(console: Console, consumer: str, record: Record, typed: str) -> Edite
     after = indented(typed.encode())
     if before is None:
         raise Refused("this body is too large, hidden or not text; replace it with `bothends dead edit ID --body FILE`")
+    if not typed.strip() and before.strip():
+        return Edited(None, [], "the new body is empty")
     changes = diff(before.encode(), (after or typed).encode())
     try:
         new = redactor.restored(old, typed.encode()) if changes else old

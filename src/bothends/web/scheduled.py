@@ -9,7 +9,7 @@ from bothends.admin import scheduled as admin_scheduled
 from bothends.admin import steering
 from bothends.admin.console import Database
 from bothends.admin.scheduled import Found, Search
-from bothends.core.display import parse, shown
+from bothends.core.display import as_text, parse, shown
 from bothends.errors import ConfigError, hint
 from bothends.repairs.audit import Actor
 from bothends.repairs.errors import NotThere
@@ -49,7 +49,8 @@ def scheduled_event(visit: Visit, asked: inputs.OneScheduled) -> dict[str, Any]:
         raise NotThere("this is not scheduled: it may have been published or cancelled; search for its id to see which")
     [row] = admin_scheduled.described([found])
     body, headers = admin_scheduled.content_of(found)
-    return {**row, "body": body_of(body), "headers": cut_headers([[name, shown(value) or ""] for name, value in headers])}
+    pairs = [[name, as_text(value) or shown(value) or ""] for name, value in headers]
+    return {**row, "body": body_of(body), "headers": cut_headers(pairs)}
 
 
 def cancel_scheduled(visit: Visit, asked: inputs.ScheduledAct) -> Done:
