@@ -261,7 +261,12 @@ def test_a_letter_that_was_given_up_is_not_said_to_be_handled(shop):
 
 def take_lanes(shop):
     leases, connection = shop.store.relay.leases, shop.shelf.connection
-    me = run(leases.register(name="r", pid=1, host="h", lease_s=3600, former=None, process=this_process()), connection)
+    me = run(
+        leases.register(
+            name="r", pid=1, host="h", lease_s=3600, former=None, process=this_process(shop.store.dialect.has_server)
+        ),
+        connection,
+    )
     assert len(run(leases.take(me, LANES), connection)) == LANES
 
 

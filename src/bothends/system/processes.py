@@ -24,12 +24,12 @@ _HOST_MAX = 40
 _ASK_S = 5.0
 
 
-def this_process(has_server: bool = False) -> str:
+def this_process(has_server: bool) -> str:
     """Returns the name of this process. No other process on this host has had it since boot."""
     return f"{_host(has_server)}:{os.getpid()}:{_started_here(os.getpid())}"
 
 
-def lives(name: str, has_server: bool = False) -> bool | None:
+def lives(name: str, has_server: bool) -> bool | None:
     """Returns whether the process with that name still runs. None if it may be on another host, or is hidden from this user."""
     host, _, rest = name.rpartition(":")[0].rpartition(":")
     if host != _host(has_server) or not rest.isdigit():

@@ -174,7 +174,7 @@ def _withdraw_events(search: KeySearch, database: Database, rows: Sequence[Row])
         yield from _try(search, database, partial(_cancel_timers, admin, some))
     if waiting := [row for row in rows if row.table in _RELAYED_TABLES]:
         owners = database.ask(key_search.lane_owners(admin))
-        for relay in {relay for _, relay, process, lasts in owners if is_gone(process, lasts)}:
+        for relay in {relay for _, relay, process, lasts in owners if is_gone(process, lasts, admin.dialect.has_server)}:
             database.ask(database.store.relay.leases.leave(relay))
         yield from _try(search, database, partial(_delete_unpublished, database.store, waiting))
 

@@ -79,9 +79,9 @@ T = TypeVar("T")
 _Belongs = Callable[[Record, str], bool]
 
 
-def is_gone(process: str, lease_lasts: bool) -> bool:
+def is_gone(process: str, lease_lasts: bool, has_server: bool) -> bool:
     """Returns whether a relay is dead. One that lives on this host is not, even if it is frozen and its lease has ended."""
-    is_alive = lives(process)
+    is_alive = lives(process, has_server)
     return not lease_lasts if is_alive is None else not is_alive
 
 
@@ -206,7 +206,7 @@ class KeySearch:
     def _search_events(self, database: Database, wanted: Wanted, belongs: _Belongs) -> None:
         admin = database.store.admin
         owners = database.ask(key_search.lane_owners(admin))
-        relayed = {number for number, _, process, lasts in owners if not is_gone(process, lasts)}
+        relayed = {number for number, _, process, lasts in owners if not is_gone(process, lasts, admin.dialect.has_server)}
         slots = database.ask(admin.slots()).rows
         has_slot = any(status and not is_of_messages for _, is_of_messages, _, _, status, *_ in slots)
         for table in _EVENT_TABLES:
