@@ -94,6 +94,8 @@ class Condition:
     def notify_all(self) -> None:
         self._told += 1
 
+    notify = notify_all
+
     def wait(self, timeout: float | None = None) -> bool:
         before = self._told
         return bool(here().process.simulation.wait(timeout, lambda: self._told != before))

@@ -231,3 +231,20 @@ def test_a_worker_that_stops_gives_up_the_retries_that_it_has_not_begun(
             monkeypatch.setattr(InFlight, "hand_out", lambda *_: None)
             until(lambda: desk.rows("lease_until", "blocked_keys") != [(None,)])
         assert desk.rows("lease_until", "blocked_keys") == [(None,)]
+
+
+def test_a_statement_wakes_only_the_next_of_many_borrowers(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    def ask() -> None:
+        with closing(lender.borrower(Rank.PATIENT, lambda waited_s: not looks.append(threading.get_ident()))) as borrower:
+            borrower.execute(Sql("select 1"))
+
+    monkeypatch.setattr(host_connections, "_SLOW_S", 4 * HANG_S)
+    lender, looks, count = host_connections.HostConnections(desk.store), list[int](), 40
+    with ThreadPoolExecutor(count) as threads, closing(lender.borrower(Rank.PATIENT)) as first:
+        first.begin()
+        asking = [threads.submit(ask) for _ in range(count)]
+        until(lambda: len(set(looks)) == count)
+        first.commit()
+        for one in asking:
+            one.result(HANG_S)
+    assert len(looks) <= 3 * count

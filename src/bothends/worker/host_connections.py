@@ -7,6 +7,7 @@ While the heartbeat thread runs, one connection is left to it.
 from __future__ import annotations
 
 import enum
+import itertools
 import math
 import threading
 import time
@@ -75,12 +76,13 @@ class HostConnections:
         """May be lowered, down to 1, so that a role with few connections has some left for handlers."""
         self.is_busy = False
         """Whether messages are being handled."""
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
         """Guards all fields below."""
         self._connections: list[_SharedConnection] = []
         """The one that has been idle longest comes first, so that a broken one is soon found."""
         self._borrowers: set[_Borrower] = set()
-        self._waiting: list[_Borrower] = []
+        self._waiting: dict[Rank, list[_Borrower]] = {rank: [] for rank in Rank}
+        """Only the first of a rank can get a connection, so only that one is woken by a change."""
         self._last_served_rank: Rank | None = None
         self._is_opening = self._has_logged_failure = False
         self._failure: Exception | None = None
@@ -103,30 +105,30 @@ class HostConnections:
         most_s = _PATIENT_S if rank is Rank.PATIENT else ANSWER_S
         borrower = _Borrower(lender, rank, may_wait or (lambda waited_s: waited_s < most_s), while_waiting)
         borrower.needs_name = needs_name
-        with lender._changed:
+        with lender._lock:
             lender._borrowers.add(borrower)
         return borrower
 
     def sessions(self) -> list[Session]:
-        with self._changed:
+        with self._lock:
             return [link.session for link in self._connections if link.session is not None]
 
     # For borrowers
 
     def take(self, borrower: _Borrower) -> _SharedConnection:
-        with self._changed:
-            self._waiting.append(borrower)
+        with self._lock:
+            self._waiting[borrower.rank].append(borrower)
         try:
             while (link := self._wait_for_connection(borrower)) is None:
                 self._open_connection()
             return link
         finally:
-            with self._changed:
-                self._waiting.remove(borrower)
-                self._changed.notify_all()
+            with self._lock:
+                self._waiting[borrower.rank].remove(borrower)
+                self._wake_first_waiters()
 
     def give_back(self, link: _SharedConnection) -> None:
-        with self._changed:
+        with self._lock:
             is_surplus = (
                 len(self._connections) > self._count_wanted_connections(0)
                 and time.monotonic() - self._surplus_needed_at > _SURPLUS_S
@@ -140,12 +142,12 @@ class HostConnections:
             if not ends:
                 link.borrower = None
                 self._connections.append(link)
-            self._changed.notify_all()
+            self._wake_first_waiters()
         if refusal is not None:
             _log.warning("fewer_connections", error=refusal, effect="heartbeats and chores take turns on those that are open")
 
     def leave(self, borrower: _Borrower) -> None:
-        with self._changed:
+        with self._lock:
             self._borrowers.discard(borrower)
             while self._connections and not self._borrowers:
                 self._connections.pop().connection.close()
@@ -155,11 +157,11 @@ class HostConnections:
     def _wait_for_connection(self, borrower: _Borrower) -> _SharedConnection | None:
         """Returns None if the caller must open another connection first."""
         now_s = time.monotonic()
-        waited_s = 0.0
-        with self._changed:
+        waited_s = pause_s = 0.0
+        with self._lock:
             while True:
                 before_s, now_s = now_s, time.monotonic()
-                waited_s += min(now_s - before_s, self._slow_threshold_s())  # the whole process may have stood still
+                waited_s += min(now_s - before_s, 4 * pause_s)  # the whole process may have stood still
                 is_backing_off = now_s - self._failed_at < (_AGAIN_IF_FEWER_S if self._connections else _AGAIN_S)
                 if is_backing_off and not self._connections and self._failure is not None:
                     raise self._failure.with_traceback(None)
@@ -173,7 +175,12 @@ class HostConnections:
                         return link
                 if not borrower.may_wait(waited_s):
                     raise StoreUnavailable("the database keeps all connections of this process's chores waiting")
-                self._changed.wait(self._slow_threshold_s() / 4)
+                pause_s = (self._slow_threshold_s() if self._waiting[borrower.rank][0] is borrower else _SLOW_S) / 4
+                borrower.woken.wait(pause_s)
+
+    def _wake_first_waiters(self) -> None:
+        for waiting in filter(None, self._waiting.values()):
+            waiting[0].woken.notify()
 
     def _lend_connection(self, link: _SharedConnection, borrower: _Borrower, now_s: float) -> None:
         if borrower.rank is not Rank.HEARTBEAT:
@@ -187,10 +194,10 @@ class HostConnections:
 
     def _choose_next_borrower(self, now_s: float) -> _Borrower | None:
         """Returns whose turn it is. The two other ranks alternate, and within a rank the first comes first."""
-        if heartbeat := next((one for one in self._waiting if one.rank is Rank.HEARTBEAT), None):
-            return heartbeat
+        if heartbeats := self._waiting[Rank.HEARTBEAT]:
+            return heartbeats[0]
         lent = self._list_lent_except_to_heartbeat()
-        waiting = self._waiting
+        waiting = self._waiting[Rank.PROMPT][:1] + self._waiting[Rank.PATIENT][:1]
         if len(lent) > 1 or any(now_s - link.since_s < self._slow_threshold_s() for link in lent):
             return None
         if any(link.borrower is not None and link.borrower.rank is Rank.PATIENT for link in lent):
@@ -227,14 +234,15 @@ class HostConnections:
         except Exception as error:
             failure = error
         finally:
-            with self._changed:
+            with self._lock:
                 self._is_opening = False
                 self._failure = failure
                 self._has_logged_failure = self._has_logged_failure and failure is not None
                 self._failed_at = -math.inf if failure is None else time.monotonic()
                 self._connections += filter(None, [link])
                 self._surplus_needed_at = time.monotonic()
-                self._changed.notify_all()
+                for borrower in itertools.chain(*self._waiting.values()):  # a failure is that of all
+                    borrower.woken.notify()
 
     def _may_wait_for_answer(self, link: _SharedConnection, silent_s: float) -> bool:
         """Is called on the borrower's thread. Its statement is cancelled if the heartbeat thread can get no other
@@ -242,10 +250,10 @@ class HostConnections:
         assert link.borrower is not None
         link.borrower.while_waiting()
         if link.borrower.rank is not Rank.HEARTBEAT and not link.cancelled and silent_s >= (self.lease_s or math.inf) / 4:
-            with self._changed:
+            with self._lock:
                 is_full = self._failure is not None or len(self._connections) >= self.max_connections
                 all_lent = all(one.borrower is not None for one in self._connections)
-                link.cancelled = is_full and all_lent and any(one.rank is Rank.HEARTBEAT for one in self._waiting)
+                link.cancelled = is_full and all_lent and bool(self._waiting[Rank.HEARTBEAT])
             if link.cancelled:
                 try:
                     link.connection.cancel()
@@ -266,6 +274,7 @@ class _Borrower:
     ) -> None:
         self._lender = lender
         self.rank = rank
+        self.woken = threading.Condition(lender._lock)
         self.may_wait = may_wait
         self.while_waiting = while_waiting
         self._link: _SharedConnection | None = None
