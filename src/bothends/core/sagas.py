@@ -12,12 +12,25 @@ releases leave it alone. Times are seconds since the instance's first message.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 from hashlib import sha256
 from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
-__all__ = ["PATIENCE_S", "Alarm", "Entry", "Instance", "Packed", "Step", "Trouble", "Wait", "instance_of", "message_id"]
+__all__ = [
+    "PATIENCE_S",
+    "Alarm",
+    "Entry",
+    "Instance",
+    "Packed",
+    "Step",
+    "Trouble",
+    "Wait",
+    "digest_of",
+    "instance_of",
+    "message_id",
+]
 
 OVERDUE_S = 300.0
 """Seconds after which a deadline that has not fired is reported."""
@@ -26,7 +39,7 @@ PATIENCE_S = 3_600.0
 Trouble = Literal["undo_failed", "outcome_unknown", "step_failed", "unanswered", "overdue", "idle", "unstarted"]
 
 
-class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True):
+class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
     """An encoded message or state. It can be sent although its class has changed since."""
 
     type: str
@@ -39,7 +52,7 @@ class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True):
     strict: bool = False
 
 
-class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True):
+class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
     """One command that an instance has sent."""
 
     name: str
@@ -97,9 +110,13 @@ class Instance(Struct, frozen=True, omit_defaults=True):
         return "undoing" if self.stage == "aborted" and any(step.status == "undoing" for step in self.steps) else self.stage
 
     @property
+    def _awaited_steps(self) -> list[Step]:
+        return [step for step in self.steps if step.status == "open" and not step.is_given_up]
+
+    @property
     def awaited(self) -> list[str]:
         """The types of its open commands and expected events."""
-        commands = [step.command.type for step in self.steps if step.is_awaited]
+        commands = [step.command.type for step in self._awaited_steps]
         return commands + [type for wait in self.waits for type in wait.types]
 
     @property
@@ -114,29 +131,30 @@ class Instance(Struct, frozen=True, omit_defaults=True):
 
     def deadlines(self) -> list[tuple[float, str]]:
         """Returns the time and the name of each deadline, the earliest first."""
-        timed: list[Step | Wait] = [*(step for step in self.steps if step.is_awaited), *self.waits]
+        timed: list[Step | Wait] = [*self._awaited_steps, *self.waits]
         return sorted((one.due_s, one.name) for one in timed if one.due_s is not None)
 
     def alarm(self) -> Alarm | None:
-        return min(self._list_alarms(), default=None)
+        first = min(self._list_alarms(), default=None)
+        return None if first is None else Alarm(*first)
 
-    def _list_alarms(self) -> Iterator[Alarm]:
+    def _list_alarms(self) -> Iterator[tuple[float, Trouble]]:
         if self.stage == "unstarted":
-            yield Alarm(PATIENCE_S, "unstarted")
+            yield PATIENCE_S, "unstarted"
         if self.stage == "running" and not self.awaited:
-            yield Alarm(0.0, "idle")
-        for due_s, _ in self.deadlines():
-            yield Alarm(due_s + OVERDUE_S, "overdue")
+            yield 0.0, "idle"
+        for due_s, _ in self.deadlines()[:1]:
+            yield due_s + OVERDUE_S, "overdue"
         for step in self.steps:
             if step.trouble is not None:
-                yield Alarm(step.since_s, step.trouble)
+                yield step.since_s, step.trouble
             elif step.status == "open":
-                yield Alarm(max(step.since_s, step.due_s or 0.0) + PATIENCE_S, "unanswered")
-            elif step.is_unsettled:
-                yield Alarm(step.since_s + PATIENCE_S, "step_failed" if step.status == "failed" else "unanswered")
+                yield max(step.since_s, step.due_s or 0.0) + PATIENCE_S, "unanswered"
+            elif step.status in ("failed", "undoing"):
+                yield step.since_s + PATIENCE_S, "step_failed" if step.status == "failed" else "unanswered"
 
 
-class Entry(Struct, frozen=True, omit_defaults=True):
+class Entry(Struct, frozen=True, omit_defaults=True, gc=False):
     """One line of an instance's timeline. It has types and ids, and no content."""
 
     at_s: float
@@ -151,7 +169,13 @@ class Entry(Struct, frozen=True, omit_defaults=True):
 def message_id(instance: str, name: str, role: Literal["do", "undo", "due"]) -> str:
     """Returns the id of a step's command, undo or deadline. A reply repeats it, and so finds its instance and its step. It is
     the same if a restored database handles its messages again in another order."""
-    return f"{instance}.{sha256(name.encode()).hexdigest()[:12]}.{role}"
+    return f"{instance}.{digest_of(name)}.{role}"
+
+
+@lru_cache(maxsize=10_000)
+def digest_of(name: str) -> str:
+    """Returns the part of a message's id that names its step or wait. All instances of a saga use the same names."""
+    return sha256(name.encode()).hexdigest()[:12]
 
 
 def instance_of(message_id: str) -> str:

@@ -15,13 +15,14 @@ from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.requests import REPLY_TO, WITHDRAW_AFTER
 from bothends.core.sagas import Entry, Instance, instance_of, message_id
 from bothends.core.times import rfc3339
-from bothends.errors import InvalidEvent, Transient
+from bothends.errors import Transient
 from bothends.events import event
 from bothends.ids import instance_id, saga_event_id
 from bothends.message import Message
 from bothends.service.sagas.definition import Definition
 from bothends.service.sagas.machine import Answer, Due, Event, Signal, advance
 from bothends.service.sagas.saga_context import Change, Outgoing
+from bothends.service.sagas.step_index import StepIndex
 from bothends.service.sagas.values import list_readings
 from bothends.stores.common import sagas
 from bothends.stores.common.sagas import SagaRow
@@ -30,7 +31,6 @@ from bothends.telemetry import logs
 __all__ = ["TIMELINE_MAX", "Deadline", "handle", "record_change", "request_of"]
 
 TIMELINE_MAX = 200
-RECORD_BYTES_MAX = 8_000_000
 MakeRow = Callable[[object, dict[str, Any]], OutboxRow]
 _log = logs.get("worker")
 
@@ -66,6 +66,7 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
     keys = {row.id: row.key for row in by_id}
     rows = {row.key: row for row in by_id + by_key}
     scope.delivery.may_quote(body for row in rows.values() for body in _list_stored(saga, row.record.instance))
+    indexes = {key: StepIndex(row.record.instance.steps) for key, row in rows.items()}
     changed: dict[str, SagaRow] = {}
     ignored = [] if arrivals else ["ignored: the saga does not accept it"]
     unix_s = datetime.fromisoformat(config.now()).timestamp()
@@ -75,7 +76,7 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
             row = rows[keys[id]] if id in keys else None
             if row is None and isinstance(value, Deadline):
                 continue
-            signal = Due(value.name) if isinstance(value, Deadline) else _match_answer(saga, row, request_of(message), value)
+            signal = Due(value.name) if isinstance(value, Deadline) else _match_answer(saga, row, indexes, message, value)
         else:
             row = rows[key]
             if row.record.instance.stage == "unstarted":  # so its start names it, in whatever order a replay reads the topics
@@ -83,10 +84,11 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
                 row.record.correlation_id = message.correlation_id or message.id
             signal = Event(value)
         assert row is not None
-        change = advance(saga, row.key, row.record.instance, signal, row.age_s)
+        change = advance(saga, row.key, row.record.instance, signal, row.age_s, indexes[row.key])
+        indexes[row.key] = change.index
         if change.is_ignored and not change.handled:  # a start's note may be about an early event
             ignored.append(change.note)
-        if change.instance != row.record.instance or change.handled or change.note:
+        if change.handled or change.note or change.instance != row.record.instance:
             _warn(change, message)
             changed[row.key] = row
             for made in record_change(saga, row, change, message.id, partial(scope.make_row_for, message), unix_s):
@@ -125,19 +127,23 @@ def _warn(change: Change, message: Message) -> None:
         )
 
 
-def _match_answer(saga: Definition, row: SagaRow | None, request: str, value: object) -> Answer:
+def _match_answer(
+    saga: Definition, row: SagaRow | None, indexes: dict[str, StepIndex], message: Message, value: object
+) -> Answer:
     """After a restore an answer can come before its command is sent again, so one without a step is retried."""
-    if row is not None:
-        for step in reversed(row.record.instance.steps):
-            if request == message_id(row.id, step.name, "do"):
-                return Answer(step, value)
-            if request == message_id(row.id, step.name, "undo"):
-                if step.status not in ("undoing", "undone"):
-                    raise Transient(
-                        f"saga {saga.name}: {step.name} of {row.key!r} was undone before a restore, and the instance is "
-                        f"{row.record.instance.status} now; abort it, or put it right by hand"
-                    )
-                return Answer(step, value, is_of_undo=True)
+    request = request_of(message)
+    digest = request.partition(".")[2].partition(".")[0]
+    if row is not None and (place := indexes[row.key].by_digest.get(digest)) is not None:
+        step = row.record.instance.steps[place]
+        if request == message_id(row.id, step.name, "do"):
+            return Answer(step, value)
+        if request == message_id(row.id, step.name, "undo"):
+            if step.status not in ("undoing", "undone"):
+                raise Transient(
+                    f"saga {saga.name}: {step.name} of {row.key!r} was undone before a restore, and the instance is "
+                    f"{row.record.instance.status} now; abort it, or put it right by hand"
+                )
+            return Answer(step, value, is_of_undo=True)
     raise Transient(
         f"saga {saga.name} knows no command {request!r:.100}, so nothing will undo it; if its instance was purged or erased, "
         f"discard this answer"
@@ -154,11 +160,8 @@ def record_change(
     sent = tuple(one.message.type for one in change.outgoing if one.role != "emit")
     emitted = tuple(one.message.type for one in change.outgoing if one.role == "emit")
     record.instance = change.instance
-    record.timeline.append(Entry(change.now_s, change.what, cause, change.instance.phase, sent, emitted, change.note))
+    record.timeline.append(Entry(change.now_s, change.what, cause, change.phase, sent, emitted, change.note))
     del record.timeline[1 : -(TIMELINE_MAX - 1)]
-    size = sagas.size_of(record)
-    if size > RECORD_BYTES_MAX and change.instance.stage in ("unstarted", "running"):
-        raise InvalidEvent(f"the instance has {size} bytes, the limit is {RECORD_BYTES_MAX}; send references to large content")
     return made
 
 

@@ -15,6 +15,7 @@ from bothends.errors import ConfigError, NotAwaited, Permanent
 from bothends.events import describe
 from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import Change, Outgoing, SagaContext
+from bothends.service.sagas.step_index import StepIndex
 from bothends.service.sagas.unstored import UnstoredAttributes
 from bothends.service.sagas.values import pack_state, pack_value, unpack
 
@@ -47,9 +48,12 @@ class Due(NamedTuple):
 Signal = Event | Answer | Due | AbortRequested
 
 
-def advance(saga: Definition, key: str, instance: Instance, signal: Signal, now_s: float = 0.0) -> Change:
-    """Raises what a handler raises. A copy of an answer or deadline changes nothing, and leaves no note."""
-    change = Change(key, now_s, instance)
+def advance(
+    saga: Definition, key: str, instance: Instance, signal: Signal, now_s: float = 0.0, index: StepIndex | None = None
+) -> Change:
+    """Raises what a handler raises. A copy of an answer or deadline changes nothing, and leaves no note. ``index`` is that of
+    the instance's previous change, and is modified."""
+    change = Change(key, now_s, instance, index or StepIndex(instance.steps))
     match signal:
         case Event(value):
             _take_event(saga, change, value)
@@ -173,12 +177,11 @@ def _is_carried_out(saga: Definition, command: str, answer: object) -> bool:
 
 def _time_out(saga: Definition, change: Change, name: str) -> None:
     instance = change.instance
-    for step in instance.steps:
-        if step.name == name and step.is_awaited:
-            change.step = name
-            change.what = f"{name}: timed out"
-            change.update_step(step, is_given_up=True, since_s=change.now_s)
-            _tell(saga, change, TimedOut(*_read_command(saga, step)))
+    if name in change.index.places and (step := instance.steps[change.index.places[name]]).is_awaited:
+        change.step = name
+        change.what = f"{name}: timed out"
+        change.update_step(step, is_given_up=True, since_s=change.now_s)
+        _tell(saga, change, TimedOut(*_read_command(saga, step)))
     for wait in instance.waits:
         if wait.name == name:
             change.what = f"{' or '.join(wait.types)}: timed out"
@@ -223,10 +226,8 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
 
 def _send_next_undo(change: Change) -> None:
     """Topics have no order among each other, so an undo waits for the answer to the one before."""
-    steps = change.instance.steps
-    owing = [step for step in steps if step.owes_undo]
-    if owing and not any(step.status == "undoing" for step in steps):
-        newest = owing[-1]
+    if change.index.owing and not change.index.undoing:
+        newest = change.instance.steps[max(change.index.owing)]
         assert newest.undo is not None
         change.update_step(newest, status="undoing", since_s=change.now_s)
         change.outgoing.append(Outgoing("undo", newest.undo, newest.name))

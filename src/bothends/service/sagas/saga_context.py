@@ -14,6 +14,7 @@ from bothends.core.sagas import Instance, Packed, Step, Wait
 from bothends.errors import ConfigError, Permanent
 from bothends.events import describe
 from bothends.service.sagas.definition import Definition, StepFailed, TimedOut
+from bothends.service.sagas.step_index import StepIndex
 from bothends.service.sagas.values import pack_outgoing
 
 __all__ = ["Change", "Outgoing", "SagaContext"]
@@ -41,6 +42,7 @@ class Change:
     key: str
     now_s: float
     instance: Instance
+    index: StepIndex = field(compare=False)
     what: str = ""
     step: str = ""
     """The name of the step whose result the message is."""
@@ -55,14 +57,29 @@ class Change:
     def is_ignored(self) -> bool:
         return self.note.startswith("ignored")
 
+    @property
+    def awaited(self) -> set[str]:
+        """The types of the instance's open commands and expected events."""
+        return {*self.index.awaited, *(type for wait in self.instance.waits for type in wait.types)}
+
+    @property
+    def phase(self) -> str:
+        """Equals ``Instance.phase``, which goes through the steps."""
+        stage = self.instance.stage
+        return ", ".join(sorted(self.awaited)) or ("undoing" if stage == "aborted" and self.index.undoing else stage)
+
     def update(self, **values: Any) -> None:
         self.instance = replace(self.instance, **values)
 
     def update_step(self, step: Step, **values: Any) -> None:
-        self.update(steps=tuple(replace(one, **values) if one.name == step.name else one for one in self.instance.steps))
+        steps, place = self.instance.steps, self.index.places[step.name]
+        changed = replace(steps[place], **values)
+        self.index.replace(place, steps[place], changed)
+        self.update(steps=(*steps[:place], changed, *steps[place + 1 :]))
 
     def abort(self) -> None:
         self.update(stage="aborted", waits=(), steps=tuple(replace(step, is_given_up=True) for step in self.instance.steps))
+        self.index = StepIndex(self.instance.steps)
 
     def refuse_late_start(self, saga: Definition, why: str) -> Permanent:
         return Permanent(
@@ -96,7 +113,7 @@ class SagaContext(Generic[S]):
         """The classes of the commands whose result is still to come, and of the expected events. A join waits until it is
         empty."""
         instance = self._change.instance
-        commands = [self._saga.step_of(step.command.type).command for step in instance.steps if step.is_awaited]
+        commands = [self._saga.step_of(type).command for type in self._change.index.awaited]
         events = [self._saga.event_of(type) for wait in instance.waits for type in wait.types]
         return frozenset(one.cls for one in commands + events)
 
@@ -125,8 +142,9 @@ class SagaContext(Generic[S]):
         steps = change.instance.steps
         if len(steps) >= STEPS_MAX:
             raise ConfigError(f"an instance has at most {STEPS_MAX} steps; end it, and emit an event that starts another")
-        name = f"{packed.type}#{1 + sum(step.command.type == packed.type for step in steps)}"
+        name = f"{packed.type}#{1 + change.index.sent[packed.type]}"
         step = Step(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
+        change.index.add(len(steps), step)
         change.update(steps=(*steps, step))
         withdraw_in_s = None if undo is None else (within or _NEVER).total_seconds()
         change.outgoing.append(Outgoing("do", packed, name, withdraw_in_s=withdraw_in_s))

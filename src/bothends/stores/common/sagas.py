@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bothends.core.sagas import Entry, Instance
-from bothends.errors import ConfigError
+from bothends.errors import ConfigError, InvalidEvent
 from bothends.stores.common.parked_messages import MESSAGE
 from bothends.stores.dialect import SqlTexts
 from bothends.stores.rows import OrderingKey, StoredMessage
@@ -27,13 +27,13 @@ __all__ = [
     "read_parked",
     "row_of",
     "save",
-    "size_of",
 ]
 
 COLUMNS = "consumer, key, id, record, format, started, {unix} - started"
 _log = logs.get("worker")
 _FORMAT = 1
 _VALUES_MAX = 32
+_RECORD_BYTES_MAX = 8_000_000
 _DAMAGED_S = 60.0
 """Seconds after which a damaged row with a due deadline is read again."""
 _POSTPONE = "update {s}.sagas set fire_at = :at where consumer = :consumer and key = :key"
@@ -109,14 +109,15 @@ def lock_by_ids(texts: SqlTexts, consumer: int, ids: Collection[str]) -> Steps[l
     return [row_of(row) for row in found.rows if row[0] == consumer]
 
 
-def size_of(record: SagaRecord) -> int:
-    return len(msgspec.msgpack.encode(record))
-
-
 def save(texts: SqlTexts, rows: Iterable[SagaRow]) -> Steps[None]:
-    """Inside, with the rows locked. Writes their records and the columns that follow from these. No row is ever inserted: an
-    upsert finds each by its key, whereas the plan of a join would depend on statistics."""
-    for values, params in _as_values([(row.consumer, row.key.encode(), *_saved_of(row)) for row in rows]):
+    """Inside, with the rows locked. Writes their records and the columns that follow from these. The call itself raises
+    InvalidEvent if an instance that has not ended is too large."""
+    return _write(texts, [(row.consumer, row.key.encode(), *_saved_of(row)) for row in rows])
+
+
+def _write(texts: SqlTexts, rows: Sequence[tuple[Any, ...]]) -> Steps[None]:
+    """No row is ever inserted: an upsert finds each by its key, whereas the plan of a join would depend on statistics."""
+    for values, params in _as_values(rows):
         yield from texts.upsert(
             f"insert into {{s}}.sagas (started, consumer, key, {', '.join(_Saved._fields)}) values {values}",
             unique="consumer, key",
@@ -127,10 +128,15 @@ def save(texts: SqlTexts, rows: Iterable[SagaRow]) -> Steps[None]:
 
 def _saved_of(row: SagaRow) -> _Saved:
     instance = row.record.instance
+    record = msgspec.msgpack.encode(row.record)
+    if len(record) > _RECORD_BYTES_MAX and instance.stage in ("unstarted", "running"):
+        raise InvalidEvent(
+            f"the instance has {len(record)} bytes, the limit is {_RECORD_BYTES_MAX}; send references to large content"
+        )
     alarm = instance.alarm()
     return _Saved(
         id=row.id,
-        record=msgspec.msgpack.encode(row.record),
+        record=record,
         status=instance.status,
         phase=instance.phase,
         fire_at=next((row.started_s + due_s for due_s, _ in instance.deadlines()), None),

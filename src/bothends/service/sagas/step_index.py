@@ -1,0 +1,55 @@
+"""Finds and counts the steps of an instance, so that a message does not have to go through all of them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from functools import cached_property
+from operator import attrgetter
+
+from bothends.core.sagas import Step, digest_of
+
+__all__ = ["StepIndex"]
+
+
+class StepIndex:
+    """Is built when an instance is read, and serves all its messages in that transaction. A step's place is its index in
+    ``Instance.steps``."""
+
+    def __init__(self, steps: Sequence[Step]) -> None:
+        self.places = dict(zip(map(attrgetter("name"), steps), range(len(steps)), strict=True))
+        """The place of each step by its name."""
+        self.sent = Counter[str](map(attrgetter("command.type"), steps))
+        """The number of steps by their command's type."""
+        self.awaited = Counter[str]()
+        """The same for the awaited steps. It has no zeros."""
+        self.owing: set[int] = set()
+        """The places of the steps whose undo is still to be sent."""
+        self.undoing: set[int] = set()
+        for place in [place for place, step in enumerate(steps) if step.status != "done" or step.is_given_up]:
+            self._enter(place, steps[place])
+
+    @cached_property
+    def by_digest(self) -> dict[str, int]:
+        """The place of each step by the part of its messages' ids that names it."""
+        return dict(zip(map(digest_of, self.places), self.places.values(), strict=True))
+
+    def add(self, place: int, step: Step) -> None:
+        self.places[step.name] = self.by_digest[digest_of(step.name)] = place
+        self.sent[step.command.type] += 1
+        self._enter(place, step)
+
+    def replace(self, place: int, old: Step, new: Step) -> None:
+        if old.is_awaited:
+            self.awaited -= Counter([old.command.type])
+        self.owing.discard(place)
+        self.undoing.discard(place)
+        self._enter(place, new)
+
+    def _enter(self, place: int, step: Step) -> None:
+        if step.is_awaited:
+            self.awaited[step.command.type] += 1
+        elif step.owes_undo:
+            self.owing.add(place)
+        elif step.status == "undoing":
+            self.undoing.add(place)
