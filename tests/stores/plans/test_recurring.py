@@ -87,6 +87,7 @@ def too_costly(shop, monkeypatch, *excused, source="poll", **settings):
     assert [part for part in OF_SAGAS if not any(part in text for text in worst)] == []
     if shop.store.dialect.has_server:
         assert [part for part in OF_MEMBERS if not any(part in text for text in worst)] == []
+    assert {one.text: one.cost for one in reads if one.cost > meter.JIT_ABOVE_COST} == {}, "PostgreSQL would compile these"
     excuse = re.compile("|".join([*READ_WHOLE, *excused]))
     costly = [one for one in reads if one.blocks > BLOCKS_MAX or one.rows > ROWS_MAX or one.steps > STEPS_MAX]
     return "\n".join(str(worst[text]) for text in {one.text for one in costly} if not excuse.search(text))

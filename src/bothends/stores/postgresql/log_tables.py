@@ -56,12 +56,17 @@ _SERVER = f"""select current_setting('fsync') = 'off' and coalesce(current_setti
 _LEAPS = f"""with recursive walk (number, follows, starts, stops, high) as (
         select i::int - 1, low, low, low, high from bothends_broker.ends($1) with ordinality e (low, high, i)
         union all
-        select number, r.follows, r.starts, r.stops, w.high from walk w, bothends_broker.read($1, number, w.stops, 0, 0) r
+        select number, r.follows, r.starts, r.stops, w.high
+        from walk w, lateral (select * from bothends_broker.read($1, number, w.stops, 0, 0) limit 1) r
         where w.high - w.stops >= {LEAP_MIN} and r.stops > w.stops)
     select number, follows, starts from walk where starts > follows order by 1, 2"""
 """Goes from segment to segment of each partition, as long as a leap can lie ahead."""
 _TOPICS = """select name, t.*, array(select high from bothends_broker.ends(name) where name = any($2::text[]))
-    from unnest($1::text[]) name, bothends_broker.topic(name) t"""
+    from unnest($1::text[]) name, lateral (select * from bothends_broker.topic(name) limit 1) t"""
+"""The planner expects 1,000 rows of a function. Without the limits, it would compile this and ``_LEAPS`` each time (JIT)."""
+_READ = "select * from bothends_broker.read(case set_config('jit', 'off', true) when 'off' then $1 end, $2, $3, $4, $5)"
+"""The planner takes a page for a share of its partition, and would compile the query for a large one. The setting is made
+before the function runs, and ends with the statement's transaction, so it also works behind a pooler."""
 _OWNERS = """select name, bothends_broker.owner(name, claimant, false)
     from unnest($1::text[], $2::text[]) u (name, claimant)"""
 _RISKS = (
@@ -258,9 +263,7 @@ class PostgresqlLogTables:
         return self._call_if_made(_LEAPS, topic)
 
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
-        rows = self._call_if_made(
-            "select * from bothends_broker.read($1, $2, $3, $4, $5)", topic, number, offset, max_records, _READ_BYTES
-        )
+        rows = self._call_if_made(_READ, topic, number, offset, max_records, _READ_BYTES)
         return LogPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
 
     def listen(self) -> bool:
