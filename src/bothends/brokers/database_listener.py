@@ -162,13 +162,15 @@ class Listener:
             time.sleep(max(wait_s, _POLL_MIN_S))
             return
         try:
-            heard = [Partition(*one) for one in tables.news(wait_s)]
+            heard = {Partition(*one) for one in tables.news(wait_s)}
         except PublishError as error:
             _log.debug("broker_listener_lost", error=error)
             self._looked_at, self._listen_at = -math.inf, time.monotonic() + _POLL_S
             return
         if heard:
-            self._wake([(quiet, partition) for quiet in list(self._all) for partition in heard])
+            with self._lock:
+                changed = [(quiet, partition) for quiet in self._all for partition in heard.intersection(quiet.ends)]
+            self._wake(changed)
 
     def _look_at(self, tables: LogTables) -> float:
         return self._looked_at + (_LOOK_ALL_S if tables.listens else self._pause_s)
