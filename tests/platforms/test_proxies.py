@@ -1,6 +1,8 @@
 """Stand-ins for what sits in front of a managed PostgreSQL: RDS Proxy, Neon's proxy and Pgpool-II."""
 
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import psycopg
@@ -13,7 +15,9 @@ from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
+from bothends.worker.host_connections import HostConnections, Rank
 from tests.ownership.network import Network
+from tests.waiting import HANG_S
 
 BACKEND_KEY = b"K\0\0\0\x0c"
 DIRECT = "options=-c%20bothends.pooler%3Doff"
@@ -57,6 +61,20 @@ def test_the_time_limit_of_operators_holds_where_cancel_requests_are_dropped(pro
         database.limit_s = 3600.0
         connection.execute(Sql("set statement_timeout = '10min'", rows=False))
         assert database.ask(select("current_setting('statement_timeout')")) == "10min", "a shorter limit stays"
+
+
+def test_a_heartbeat_gets_the_only_connection_where_cancel_requests_are_dropped(proxy: Proxy) -> None:
+    connections, is_waiting = HostConnections(open_store(proxy.url)), threading.Event()
+    connections.max_connections, connections.lease_s = 1, 0.2
+    with (
+        closing(connections.borrower(Rank.PATIENT, while_waiting=is_waiting.set, needs_name=False)) as chore,
+        closing(connections.borrower(Rank.HEARTBEAT, needs_name=False)) as heartbeat,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        slow = pool.submit(chore.execute, Sql("select pg_sleep(5)"))
+        assert is_waiting.wait(HANG_S)
+        assert heartbeat.execute(Sql("select 1")).rows == [(1,)]
+        assert slow.exception(HANG_S) is not None
 
 
 def test_a_url_can_say_that_its_proxy_does_not_pool(proxy: Proxy, pg_database: str) -> None:

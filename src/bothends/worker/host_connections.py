@@ -259,6 +259,8 @@ class HostConnections:
                     link.connection.cancel()
                 except Exception as error:
                     _log.debug("statement_not_cancelled", error=error)
+        if link.cancelled and silent_s >= (self.lease_s or math.inf) / 2:
+            return False  # a proxy may drop cancel requests, so the connection is closed
         return link.borrower.may_wait(silent_s)
 
 
