@@ -78,6 +78,7 @@ class SqlTexts(ABC):
     and ``on_conflict``. A database that lacks them overrides these. The first three are step functions, so they may then send
     several statements, or catch an error. They must be atomic, alone and inside, and leave a transaction usable."""
 
+    dialect: ClassVar[Dialect]
     fragments: ClassVar[Mapping[str, str]]
     """The SQL for each placeholder but ``{s}``, ``{rows}`` and ``{type}``. ``{}`` in it stands for what follows the colon."""
     types: ClassVar[Mapping[str, str]] = {}
@@ -143,8 +144,6 @@ class SqlTexts(ABC):
 class AdminSteps(SqlTexts):
     """Tells ``bothends.admin`` how to write SQL for this database, and answers the questions that each database answers
     differently."""
-
-    dialect: ClassVar[Dialect]
 
     def contains(self, column: str, param: str) -> str:
         """Returns the condition that a column of text or bytes has the parameter, which is of the same type, in it."""
