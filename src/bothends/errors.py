@@ -32,7 +32,6 @@ Exception
 from __future__ import annotations
 
 import enum
-import sys
 from collections.abc import Callable
 
 from bothends.deprecated.blame import WithOldBlames
@@ -119,12 +118,8 @@ class MissingExtra(BothendsError, ImportError):
 
     blame = Blame.DEPLOYMENT
 
-    def __init__(self, what: str, extra: str) -> None:
-        how = f"pip install 'bothends[{extra}]'"
-        if extra == "postgresql" and "t" in getattr(sys, "abiflags", ""):
-            how = (
-                "free-threaded Python has no psycopg-binary, so install the system's libpq, and pip install 'psycopg[pool]<3.4'"
-            )
+    def __init__(self, what: str, extra: str, *, how: str | None = None) -> None:
+        how = how or f"pip install 'bothends[{extra}]'"
         super().__init__(f"{what} needs an optional package: {how}")
 
 

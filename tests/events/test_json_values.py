@@ -571,10 +571,13 @@ def test_whatever_is_accepted_arrives_as_it_is(
     assert back.moment.utcoffset() == moment.utcoffset()
 
 
-@pytest.mark.parametrize(
-    ("kind", "name"), [(Any, 1), (int | str, 1), (bool, True), (int | None, None), (tuple[int, int], (1, 2))]
-)
-def test_a_key_that_would_not_arrive_as_it_is_is_refused(kind: Any, name: Any) -> None:
+def test_a_number_is_still_accepted_as_the_key_of_an_untyped_dict() -> None:
+    codec = codec_for(dict[Any, str])
+    assert codec.decode(codec.encode({1: "a"})) == {"1": "a"}
+
+
+@pytest.mark.parametrize(("kind", "name"), [(bool, True), (int | None, None), (tuple[int, int], (1, 2))])
+def test_a_key_that_no_reader_could_read_is_refused(kind: Any, name: Any) -> None:
     with pytest.raises(InvalidEvent, match="JSON's names are text"):
         codec_for(dict[kind, str]).encode({name: "a"})  # type: ignore[arg-type]
 

@@ -1,6 +1,7 @@
 """On free-threaded Python a thread inherits the context variables of its starter, unless it is given a context."""
 
 import ast
+import subprocess
 import sys
 import threading
 from contextvars import Context, copy_context
@@ -13,7 +14,6 @@ import pytest
 import bothends
 from bothends.brokers.client_thread import ClientThreads
 from bothends.brokers.time_limit import is_polling, poll_limit
-from bothends.errors import MissingExtra
 from tests.waiting import HANG_S
 
 
@@ -52,7 +52,7 @@ def test_every_thread_is_given_an_empty_context() -> None:
     assert inheriting == []
 
 
-def test_free_threaded_python_is_not_told_to_install_an_extra_that_has_no_wheel(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "abiflags", "t")
-    assert "pip install 'psycopg[pool]<3.4'" in str(MissingExtra("PostgreSQL", "postgresql"))
-    assert "pip install 'bothends[sqs]'" in str(MissingExtra("SQS", "sqs"))
+def test_free_threaded_python_is_not_told_to_install_an_extra_that_has_no_wheel() -> None:
+    code = "import sys; sys.abiflags = 't'; sys.modules['psycopg'] = None; import bothends.stores.postgresql.connection"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert "pip install 'psycopg[pool]<3.4'" in done.stderr

@@ -9,8 +9,8 @@ A value must fit its annotation. In addition:
 - a subclass of an object's class is no substitute for it: its own fields would be lost; subclasses of plain types are
   fine and arrive as their base type;
 - a tuple may stand for a list (and arrives as one);
-- under ``Any`` only what JSON itself tells apart: text, numbers, booleans, None, and lists and dicts of these, whose keys
-  are text.
+- under ``Any`` only what JSON itself tells apart: text, numbers, booleans, None, and lists and dicts of these. A number
+  that is a key of such a dict arrives as text.
 """
 
 from __future__ import annotations
@@ -318,20 +318,16 @@ class _Compiler:
             self.constrained = True
 
     def _key(self, info: mi.Type, path: str) -> Check:
-        """A key is written as text, and stays text if its annotation allows that."""
+        """A key is written as text. It stays text if its annotation allows that, and no reader converts it to a bool."""
         declared = self.compile(info, path)
-        if isinstance(info, mi.StrType):
-            return declared
         members = info.types if isinstance(info, mi.UnionType) else (info,)
-        stays_text = any(isinstance(member, mi.AnyType | mi.StrType) for member in members)
+        if any(isinstance(member, mi.AnyType | mi.StrType) for member in members):
+            return declared
 
         def check(name: Any) -> None:
             declared(name)
-            if not isinstance(name, str) and (stays_text or isinstance(name, bool | tuple | None)):
-                raise Mismatch(
-                    f"JSON's names are text, so this {type(name).__name__} would not arrive as it is; use text, or "
-                    f"declare one type of key, as in dict[int, ...]"
-                )
+            if isinstance(name, bool | tuple | None):
+                raise Mismatch(f"JSON's names are text, so this {type(name).__name__} could not be read; use text or a number")
 
         return check
 

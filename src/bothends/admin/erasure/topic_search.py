@@ -116,7 +116,7 @@ class TopicSearch:
         }
 
     def _find_unread(self) -> list[Arrival]:
-        positions = self._read_positions({found[1].reader for found in (*self._arrivals, *self._calls)})
+        positions = self._read_positions({one.reader for _, one in self._arrivals} | {one.reader for _, one, _ in self._calls})
 
         def is_unread(origin: RecordPosition, arrival: Arrival) -> bool:
             return origin.offset >= positions.get((arrival.reader, origin.partition), -1)

@@ -267,7 +267,7 @@ def refusals_of(client: Consumer) -> Iterator[None]:
 def retry_on(codes: frozenset[int], request: Callable[[float], T], timeout_s: float) -> T:
     """Repeats ``request`` while it raises a KafkaException with one of ``codes``. The client does not retry these errors.
 
-    ``request`` gets the seconds that are left of ``timeout_s``, or of the poll. Raises the last error when the time is up.
+    ``request`` gets the seconds that are left of ``timeout_s``. Raises the last error when the time is up.
     """
     deadline = time.monotonic() + time_left(timeout_s)
     while True:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 import shlex
+import sys
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -34,7 +35,10 @@ try:
     from psycopg.pq import ExecStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
-    raise MissingExtra("PostgreSQL", "postgresql") from error
+    _WITHOUT_WHEEL = "free-threaded Python has no psycopg-binary, so install libpq, and pip install 'psycopg[pool]<3.4'"
+    raise MissingExtra(
+        "PostgreSQL", "postgresql", how=_WITHOUT_WHEEL if "t" in getattr(sys, "abiflags", "") else None
+    ) from error
 
 __all__ = [
     "BEGIN",
