@@ -244,7 +244,7 @@ def test_a_failed_run_repeats_its_neighbour_only_if_it_has_used_the_transaction(
                         with transaction.atomic():
                             outbox.add_many([(OrderPlaced(one), {"key": "same"}) for one in ("good", name)])
                         harness.settle()
-                    self.assertEqual(RUNS, ["good", name] * runs)
+                    self.assertEqual((RUNS.count("good"), set(RUNS)), (runs, {"good", name}))
                 self.assertFalse(Effect.objects.exists())
         """,
     )

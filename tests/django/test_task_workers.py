@@ -155,6 +155,8 @@ def test_a_worker_runs_the_tasks_of_the_release_that_it_started_with(on_sqlite):
     on_sqlite.settings(backend_with("{}") + "\nimport logging; logging.basicConfig(filename='shop.log')")
     release = "@task\ndef note(): Effect.objects.create(name={!r})"
     write_tasks(on_sqlite, release.format("old"))
+    on_sqlite.settings("INSTALLED_APPS += ['legacy']")
+    on_sqlite.write("legacy/tasks.py", "open('patched', 'w').close()\nfrom gevent import monkey\nmonkey.patch_all()")
     on_sqlite.migrate()
     on_sqlite.start("bothends", "run")
     on_sqlite.until(lambda: '"event":"ready","role":"work"' in on_sqlite.log())
@@ -162,6 +164,7 @@ def test_a_worker_runs_the_tasks_of_the_release_that_it_started_with(on_sqlite):
     on_sqlite.python("from shop.tasks import note; note.enqueue()")
     on_sqlite.until(lambda: effects(on_sqlite))
     assert effects(on_sqlite) == ["old"]
+    assert not (on_sqlite.folder / "patched").exists()
     assert "ready" in (on_sqlite.folder / "shop.log").read_text()
 
 

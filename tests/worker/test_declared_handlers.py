@@ -121,7 +121,7 @@ def shop(**options: Any) -> Any:
 
 HOURLY = timedelta(hours=1)
 SLIPS: dict[str, Callable[[], object]] = {
-    r"a handler takes \(event\)": lambda: shop().consumer("c").handle(Thing)(lambda thing, *, ctx: None),
+    r"a handler takes \(event\)": lambda: shop().consumer("c").handle(Thing)(lambda thing, ctx, more: None),
     r"a job takes \(\), \(run\) or": lambda: shop().job("j", every=HOURLY)(lambda a, b, c: None),
     r"a job takes": lambda: shop().job("j", every=HOURLY)(lambda *args: None),
     r"the run comes first": lambda: shop().job("j", every=HOURLY)(swapped),

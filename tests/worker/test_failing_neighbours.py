@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import closing
-from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 from sqlalchemy.orm import sessionmaker
 
-from bothends import Unavailable
-from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.key_retry import KeyRetry
-from tests.worker.conftest import LEASE_S, Booked, Placed
+from bothends import Permanent
+from tests.worker.conftest import Booked, Placed
 from tests.worker.test_sessions import Stock, deliver_async
 
 OUTCOMES = ["processed", "processed", "parked", "processed", "parked"]
@@ -49,7 +45,7 @@ async def test_a_failure_outside_the_database_repeats_no_run(desk, kind):
 
     desk.consumer.handle(Placed, pipeline=kind == "pipeline")(coroutine if kind == "async" else handler)
     assert (await deliver_async(desk, *records(desk)) if kind == "async" else desk.deliver(*records(desk))) == OUTCOMES
-    assert runs == ["a1", "b1", "c1", "d1"]
+    assert runs == ["a1", "b1", "c1", "c1", "d1"]
     assert desk.effects() == ["a1", "b1", "d1"]
     assert desk.rows("id, attempts", "parked") == [("c1", 1), ("c2", 0)]
 
@@ -72,22 +68,18 @@ def test_a_failed_run_that_has_used_the_transaction_is_rolled_back(desk, use):
     assert desk.effects() == ["a1", "b1", "d1"]
 
 
-def test_a_late_failure_of_a_parked_message_is_charged_although_the_keys_time_is_up(desk):
-    runs, clock = [], [0.0]
+def test_a_message_that_misses_an_uncommitted_write_on_another_connection_is_not_charged(desk):
+    runs = []
 
     def handler(event, ctx):
         runs.append(ctx.message.id)
-        if len(runs) == 1:
+        if runs == ["a1"]:
             raise ValueError
-        if runs[-1] == "a3":
-            clock[0] += 60
-            raise Unavailable("mailer")
+        if runs[-1] == "a3" and "a2" not in desk.effects():
+            raise Permanent("a2 is missing")
+        desk.note(ctx)
 
     desk.declare(handler).deliver(*(desk.record(f"a{number}", "a") for number in (1, 2, 3, 4)))
-    desk.forward(400)
-    config = replace(desk.config, batch_sizer=BatchSizer(1.0, clock=lambda: clock[0]))
-    [lease] = desk.run(desk.store.inbox.lease_due(config.number, "worker", lease_s=LEASE_S, most=1))
-    with closing(desk.runner(config)) as runner:
-        runner.drive(KeyRetry(config, lease).commands())
-    assert runs == ["a1", "a1", "a2", "a3"]
-    assert [(id, "mailer" in error) for id, error in desk.rows("id, error", "parked")] == [("a3", True), ("a4", False)]
+    desk.retry_keys()
+    assert runs == ["a1", "a1", "a2", "a3", "a3", "a4"]
+    assert desk.attempts() == [("a1", 2), ("a2", 1), ("a3", 1), ("a4", 1)]

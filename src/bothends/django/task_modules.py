@@ -6,8 +6,11 @@ written for another library, and may print, exit or patch threads.
 
 from __future__ import annotations
 
+import re
 import sys
 from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
 from typing import Any, TypeVar
 
 from django.apps import apps
@@ -20,6 +23,7 @@ from bothends.telemetry import logs
 __all__ = ["declared", "import_all", "loaded"]
 
 T = TypeVar("T")
+_PATCHES = re.compile(rb"\b(patch_all|monkey_patch)\(")
 _NOT_LOADED = (
     "no tasks.py and no URLconf has imported its module, and an import inside a function counts only in a worker that has "
     "run that function"
@@ -59,8 +63,15 @@ def import_all(*, until: str | None = None) -> None:
     urls = getattr(settings, "ROOT_URLCONF", None)
     for module in [*modules, urls] if isinstance(urls, str) else modules:
         try:
-            import_module(module)
+            if until is not None or not _patches_threads(module):
+                import_module(module)
         except (Exception, SystemExit) as error:
             _log.warning("tasks_not_imported", imported=module, error=error, effect="tasks that only it imports are not found")
         if until in sys.modules:
             return
+
+
+def _patches_threads(module: str) -> bool:
+    """Returns whether a module is written for gevent or eventlet. A worker refuses to start with their patches."""
+    origin = getattr(find_spec(module), "origin", None) or ""
+    return origin.endswith(".py") and _PATCHES.search(Path(origin).read_bytes()) is not None

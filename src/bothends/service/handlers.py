@@ -179,8 +179,7 @@ class HandlerDecorator(Generic[E]):
     def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
         every = inspect.signature(fn).parameters.values()
         parameters = [p for p in every if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
-        # A decorator may supply keyword arguments, as a dependency injector does.
-        required = [p for p in (parameters if hasattr(fn, "__wrapped__") else every) if is_required(p)]
+        required = list(filter(is_required, parameters))  # a dependency injector may supply keyword-only arguments
         called = name_of(fn)
         is_job = self._event is JobRun
         first = "run" if is_job else "events" if self._batch else "event"

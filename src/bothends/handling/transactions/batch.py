@@ -4,9 +4,9 @@
 
 The whole batch runs in one transaction without savepoints. When a handler fails, the transaction is rolled back. The messages
 before the failed one are run again and committed; then it runs alone. Only a run that fails as the first of its transaction is
-charged, so no message pays for what another one did. If the failed run has not used the transaction at all, it is charged at
-once, and the runs before it are committed without being repeated. A batch handler gets several messages in one call. If that
-fails, each runs in a call of its own, which shows the one to blame.
+charged, so no message pays for what another one did. If the failed run has not used the transaction at all, the runs before
+it are committed without being repeated. A batch handler gets several messages in one call. If that fails, each runs in a call
+of its own, which shows the one to blame.
 """
 
 from __future__ import annotations

@@ -84,8 +84,7 @@ class KeyRetry(HandlerTransaction):
                 settled = len(self.done)
                 if part := (yield from self._select_next_messages()):
                     yield from self._try_transaction(part)
-                is_stored = len(self.done) > settled and self.calls.late_failure is None  # else a charge may be pending
-                if is_stored and batch_sizer.clock() > until_s:
+                if len(self.done) > settled and batch_sizer.clock() > until_s:  # else a failed run's charge is not stored yet
                     break
             yield from execute_bookkeeping(self._release_marker_and_lease())
         except Released:

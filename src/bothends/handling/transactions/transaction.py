@@ -200,7 +200,6 @@ class HandlerTransaction(ABC):
                 self.config.suspects.leave(head.name)
         yield from self._finish_transaction(part, suspect)
         if late_failure is not None:
-            self.calls.succeeded_count = 0  # it has seen none of their writes
             yield from self.blame.handle_failed_call(late_failure.deliveries, late_failure.error)
             self.discarded_runs.runs.append(late_failure.deliveries)
             self.discarded_runs.rolled_back("a handler of its transaction has failed")

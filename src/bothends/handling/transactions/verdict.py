@@ -86,7 +86,7 @@ class HandlerFailed(NotCommitted):
     """A handler's call with ``deliveries`` failed."""
 
     needs_no_rollback = False
-    """Whether the call has not used the transaction. The runs before it cannot have made it fail, and may be committed."""
+    """Whether the call has not used the transaction, so that the runs before it may be committed."""
 
 
 class Contended(NotCommitted):
