@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import socket
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -31,7 +32,7 @@ from bothends.brokers.memory import MemoryBroker, MemoryLog
 from bothends.brokers.queue import subscription as queue_subscription
 from bothends.brokers.rabbitmq import queues, reading
 from bothends.brokers.rabbitmq import records as rabbit_records
-from bothends.brokers.time_limit import poll_limit, time_left
+from bothends.brokers.time_limit import POLL_S, poll_limit, stopping_when, time_left
 from bothends.demo.proxies import Address, Proxies
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
@@ -230,6 +231,15 @@ def test_a_stream_that_sends_slowly_delivers_what_has_arrived(monkeypatch: pytes
 
 
 # Kafka
+
+
+def test_the_answers_of_a_poll_share_one_limit_once_the_worker_is_stopping(clock: Clock) -> None:
+    stop = threading.Event()
+    with stopping_when(stop.is_set), poll_limit(0.0):
+        clock.sleep(POLL_S - 1)
+        assert time_left(LONG_S) == POLL_S
+        stop.set()
+        assert time_left(LONG_S) == pytest.approx(1)
 
 
 def test_a_kafka_member_finds_the_first_positions_of_many_topics_in_one_poll(clock: Clock) -> None:

@@ -4,18 +4,19 @@ While a poll hangs, the worker acknowledges nothing, replaces no stuck handler a
 ``poll_limit``, adapters wait ``time_left`` for each answer, and a late poll turns to no other partition (``may_begin``).
 
 Work that has begun is finished, as long as the broker answers. A request never gets just the rest of the poll's time: its
-timeout would close the connection, and the next poll would have even more to do in the same time.
+timeout would close the connection, and the next poll would have even more to do in the same time. Only once the worker is
+stopping, and no poll will follow, do the requests share one limit.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-__all__ = ["POLL_S", "is_polling", "may_begin", "poll_limit", "time_left"]
+__all__ = ["POLL_S", "is_polling", "may_begin", "poll_limit", "stopping_when", "time_left"]
 
 POLL_S = 3.0
 """Seconds for which a poll waits for one answer at most."""
@@ -24,6 +25,17 @@ _BEGIN_S = 0.5
 _LEAST_S = 0.01
 """Clients take a timeout of 0 for no limit, or for no wait at all."""
 _ends_at: ContextVar[float] = ContextVar("bothends_poll_ends_at", default=math.inf)
+_is_stopping: ContextVar[Callable[[], bool]] = ContextVar("bothends_poll_is_stopping", default=lambda: False)
+
+
+@contextmanager
+def stopping_when(is_stopping: Callable[[], bool]) -> Iterator[None]:
+    """Lets this thread's polls end soon after ``is_stopping`` has become true."""
+    before = _is_stopping.set(is_stopping)
+    try:
+        yield
+    finally:
+        _is_stopping.reset(before)
 
 
 @contextmanager
@@ -39,6 +51,8 @@ def poll_limit(timeout_s: float) -> Iterator[float]:
 
 def time_left(most_s: float) -> float:
     """Returns how many seconds to wait for the next answer: ``most_s``, but at most ``POLL_S`` within a poll."""
+    if _is_stopping.get()():
+        most_s = min(most_s, _ends_at.get() + POLL_S - time.monotonic())
     return max(_LEAST_S, min(most_s, POLL_S) if is_polling() else most_s)
 
 

@@ -24,6 +24,7 @@ from bothends.brokers.contract import Broker, Partition, StartAt, SubscribesByTo
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
+from bothends.brokers.time_limit import stopping_when
 from bothends.core.capacity import Room
 from bothends.core.connection_loans import THREADS
 from bothends.core.stop_times import rollback_s
@@ -224,9 +225,10 @@ class Worker:
             self._retry_until_servers_answer(self._subscribe, stop, self.broker.url, self.store.url)
             ready.set()
             has_slept = False
-            while self._count_loop_and_continue(stop):
-                self._poll_once(waits=not has_slept)
-                has_slept = self._sleep_while_idle(stop)
+            with stopping_when(lambda: stop.is_set() or self._is_retiring):
+                while self._count_loop_and_continue(stop):
+                    self._poll_once(waits=not has_slept)
+                    has_slept = self._sleep_while_idle(stop)
             stop_timeout_s -= self._finish_taken_queue_messages(stop_timeout_s)
         except Exception:
             self._maintenance.stall_detector.note_worker_failed()

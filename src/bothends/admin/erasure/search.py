@@ -348,7 +348,10 @@ class KeySearch:
         admin = database.store.admin
         named = {one.id for one in self._survey.unhandled}
         scan = key_search.task_scan(admin, wanted)
-        for source, id, topic, content in self._rows(database, scan, partial(key_search.task_calls, admin)):
+        for source, id, topic, call, outcome in self._rows(database, scan, partial(key_search.task_calls, admin)):
+            content = json.loads(call) | {"value": json.loads(outcome or "{}").get("value")}
+            if content.get("erased"):
+                continue
             if id.encode() not in self.target.keys:
                 self._note_call(self._calls.in_content(id, topic, content))
             elif self.target.topic in (None, topic) and (found := database.ask(tasks.read(database.store, source, id))):

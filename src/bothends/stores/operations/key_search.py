@@ -323,13 +323,10 @@ def task_scan(admin: AdminSteps, wanted: Wanted) -> Scan:
     return Scan("tasks", f"e.id, {has_marker}", lambda id, has: has or id.encode() in wanted.keys, {"marker": marker})
 
 
-def task_calls(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, str, str, dict[str, Any]]]]:
-    """Returns source, id, topic and content of those of these calls that are not erased. The content has the ``value`` too."""
-    calls = [
-        (source, id, topic, json.loads(call) | {"value": json.loads(outcome or "{}").get("value")})
-        for (id, source), (topic, call, outcome) in (yield from _read(admin, "tasks", "topic, call, outcome", refs))
-    ]
-    return [one for one in calls if not one[3].get("erased")]
+def task_calls(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, str, str, str, str | None]]]:
+    """Returns source, id, topic, call and outcome. The last two stay JSON, so that they are not redacted before the search."""
+    found = yield from _read(admin, "tasks", "topic, call, outcome", refs)
+    return [(source, id, topic, call, outcome) for (id, source), (topic, call, outcome) in found]
 
 
 def waiting_for_debezium(admin: AdminSteps, keys: Collection[bytes]) -> Steps[list[tuple[str, str, str]]]:
