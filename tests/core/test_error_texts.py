@@ -42,6 +42,7 @@ PLACES = {
 def everything_told(error, hide):
     """Returns what is stored and what is logged."""
     stream = io.StringIO()
+    logging.getLogger().handlers.clear()  # pytest would capture lone surrogates, which its worker processes cannot report
     logs.setup("text", "info", stream)
     with logs.about(dict, hide):
         logs.get().error("failed", error=error, text=str(error))
