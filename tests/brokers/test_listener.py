@@ -1,7 +1,7 @@
 """The listener's work for notifications is not the product of their number and that of its subscriptions."""
 
 import math
-import time
+import sys
 from unittest.mock import Mock
 
 from bothends.brokers.contract import Partition
@@ -18,7 +18,7 @@ def test_a_subscription_is_asked_only_about_its_own_partitions():
 
     topics = [Topic(number) for number in range(100)]
     listener = Listener(Mock(), Mock())
-    listener._looked_at, listener._listen_at = time.monotonic() + 86_400, math.inf
+    listener._looked_at, listener._listen_at = sys.float_info.max, math.inf
     for topic in topics:
         listener._all.append(quiet := Quiet(listener._lock))
         quiet.reading(Partition(topic, 0))

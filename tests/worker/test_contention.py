@@ -234,10 +234,12 @@ def test_a_transaction_ended_for_silence_counts_as_a_timeout_if_the_handler_aske
 
     def handler(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
-        # Within a block, where it does not show: else the worker would meet it when it puts the handler's settings back.
-        ctx.connection.execute("do $$ begin execute 'set local idle_in_transaction_session_timeout = 50'; end $$")
+        # Within a function, where it does not show: else the worker would meet it when it puts the handler's settings back.
+        ctx.connection.execute("select be_impatient()")
         until(lambda: session_is_over(desk, ctx.connection.info.backend_pid))
 
+    function = "function be_impatient() returns void language sql as 'set local idle_in_transaction_session_timeout = 50'"
+    desk.connection.execute(Sql(f"create or replace {function}", rows=False))
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
     batch = Batch(runner.config, desk.read(desk.record("1")))

@@ -195,6 +195,7 @@ def test_a_late_run_does_not_commit_once_another_reader_has_found_the_topic_made
 @only_sqlite
 def test_runs_that_a_neighbour_takes_with_it_are_logged(desk: Desk, broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     def handler(event: Placed, ctx: Any) -> None:
+        desk.note(ctx)
         if ctx.message.id == "2":
             raise Transient("not yet")
 

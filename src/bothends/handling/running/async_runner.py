@@ -15,7 +15,7 @@ from bothends.core.consuming import HandlerTimeout
 from bothends.errors import Permanent, RetryAfter, Transient
 from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
-from bothends.handling.running.missing_awaits import WatchedContext
+from bothends.handling.running.missing_awaits import WatchedContext, note_unfinished
 from bothends.handling.running.orm import Orm
 from bothends.handling.running.runner_core import RunnerCore
 from bothends.handling.transactions.commands import Command, Commands, ExtraConnectionFailed, HandlerCall, Released
@@ -170,6 +170,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             if self.attached is not None and self.attached.guard.is_busy():  # for a task that the handler has left running
                 if (scope := RUNNING.get()) is not None:
                     scope.over = True  # so that the task sends no further statement
+                    note_unfinished(scope.expected)
                 await self.attached.guard.wait_until_idle()
 
     def _bind_guard(self, guard: Guard) -> None:

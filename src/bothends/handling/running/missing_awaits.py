@@ -21,7 +21,7 @@ from bothends.contexts import PURE_CALL, RUNNING, AsyncBatchContext, AsyncContex
 from bothends.errors import NotAwaited
 from bothends.stores.executors import like_aiosqlite
 
-__all__ = ["WatchedContext", "close_unawaited", "watch", "watch_dropped"]
+__all__ = ["WatchedContext", "close_unawaited", "note_unfinished", "watch", "watch_dropped"]
 
 T = TypeVar("T")
 
@@ -74,6 +74,11 @@ def _track_coroutine(what: str, made: T) -> T:
         if (count := len(expected)) >= _PRUNE_MIN and count.bit_count() == 1:  # at each doubling, so that the cost is linear
             expected[:] = [one for one in expected if _get_coroutine_state(one[1]) != inspect.CORO_CLOSED]
     return made
+
+
+def note_unfinished(expected: list[tuple[str, Any]]) -> None:
+    """Counts the coroutines that are running now as not awaited, even if they end before ``close_unawaited``."""
+    expected += [(what, _DROPPED) for what, one in expected if _get_coroutine_state(one) == inspect.CORO_SUSPENDED]
 
 
 def close_unawaited(expected: list[tuple[str, Any]]) -> NotAwaited | None:
