@@ -72,7 +72,7 @@ def poll_interval_s(lease_s: float, *, failed: bool) -> float:
 
 def process_name() -> str:
     """Returns the name under which ``status`` lists this worker."""
-    return f"{socket.gethostname()}, process {os.getpid()} ({_RANDOM_ID})"
+    return f"{socket.gethostname()} ({_RANDOM_ID}), process {os.getpid()}"
 
 
 class Maintenance:
