@@ -54,14 +54,7 @@ def erase(
 ) -> None:
     """Remove the bodies, headers, errors and results of keys from all tables of bothends, and say what stays elsewhere.
     Exit 1 if something of a key is unhandled, or is left. Exit 3 if Django tasks have a key in their arguments."""
-    typed = [*(key or ()), *(() if keys_from is None else _read_keys(keys_from))]
-    if not typed:
-        raise WrongUse("no key was given; give --key KEY, or --keys-from FILE")
-    if "" in typed or topic == "":
-        raise WrongUse("--key and --topic cannot be empty; write the empty key as base64:")
-    if len(typed) > KEYS_MAX:
-        raise WrongUse(f"{len(typed):,} keys are too many, so nothing was erased; give at most {KEYS_MAX:,} at a time")
-    target = Target(map(parse, typed), topic)
+    target = _build_target([*(key or ()), *(() if keys_from is None else _read_keys(keys_from))], topic)
     who = actor(by, reason)
     with console(app) as found:
         with progress("searching", None) as advance:
@@ -106,6 +99,20 @@ def erase(
             _show_unseen(unseen if len(unseen) < len(target.keys) else [])
             _show_places(places)
         _show_calls(calls)
+    _exit_unless_erased(problem, calls)
+
+
+def _build_target(keys: Sequence[str], topic: str | None) -> Target:
+    if not keys:
+        raise WrongUse("no key was given; give --key KEY, or --keys-from FILE")
+    if "" in keys or topic == "":
+        raise WrongUse("--key and --topic cannot be empty; write the empty key as base64:")
+    if len(keys) > KEYS_MAX:
+        raise WrongUse(f"{len(keys):,} keys are too many, so nothing was erased; give at most {KEYS_MAX:,} at a time")
+    return Target(map(parse, keys), topic)
+
+
+def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCall]) -> None:
     if problem is not None:
         complain(*problem)
         raise typer.Exit(1)

@@ -159,17 +159,27 @@ def erase(world, label):
     key = entry.id if entry.message.consumer == TASKS else entry.message.key
     with world.stopped("relay"):
         for _ in range(_ERASURES_MAX):  # "run this command again"
-            answer = world.run("erase", "--key", key, "--unhandled", "--yes")
-            if answer and answer["task_calls"] and not answer["unhandled"]:  # other calls have labels that begin with the key
-                answer["erased"] = True
-            if answer is None or answer["erased"]:
+            answer = world.answer("erase", "--key", key, "--unhandled", "--yes")
+            if answer.document is None or answer.status != 1:
                 break
             world.tick()
         unhandled = [one for one in ledger.by_id.values() if one.message.key == entry.message.key and not one.effects]
-        if answer and answer["erased"]:
+        if answer.document and answer.status != 1:
+            _check_listed_calls(ledger, key, answer)
             ledger.erased_keys.add(key)
             _remove(ledger, unhandled, "erased")
             for earlier in (earlier for one in unhandled for earlier in one.earlier if earlier.id is None):
                 earlier.may_be_lost = True  # "all versions up to the highest one that was given up count as handled"
-        elif answer:
-            ledger.fault("not_erased", f"{key}: {answer['unhandled']}")
+        elif answer.document:
+            ledger.fault("not_erased", f"{key}: {answer.document['unhandled']}")
+
+
+def _check_listed_calls(ledger, key, answer):
+    """An erasure may leave only the calls of tasks whose label begins with the key, and must then exit with 3."""
+    listed = {call["id"] for call in answer.document["task_calls"]}
+    calls = [one for one in ledger.by_id.values() if one.message.consumer == TASKS]
+    expected = {one.id for one in calls if (one.message.equals or one.label).startswith(f"{key}-")}
+    if unexpected := listed - expected:
+        ledger.fault("not_erased", f"{key}: the calls {sorted(unexpected)} are listed, and do not have the key")
+    if (answer.status, answer.document["erased"]) != ((3, False) if listed else (0, True)):
+        ledger.fault("not_erased", f"{key}: exit status {answer.status} with the calls {sorted(listed)}")

@@ -57,12 +57,15 @@ class World:
 
     def run(self, *arguments):
         """Returns a command's document, or None if it refuses."""
+        return self.answer(*arguments).document
+
+    def answer(self, *arguments):
         answer = commands.run(arguments)
         if {"health", "list", "show"}.isdisjoint(arguments[:2]):
             self.ledger.note(f"$ bothends {shlex.join(arguments)}: {answer.document or answer.said}"[:_LINE_MAX])
         if answer.has_crashed:
             self.ledger.fault("crash", f"`bothends {shlex.join(arguments)}`: {answer.said}")
-        return answer.document
+        return answer
 
     def dead_letters(self):
         """Returns each open one with its entry, which is None for an answer to a saga."""
