@@ -48,6 +48,10 @@ class _AtOnce(ThreadPoolExecutor):
     """An event loop would wait in vain for a simulated thread."""
 
     def submit(self, function, /, *arguments):
-        future = Future()
-        future.set_result(function(*arguments))
+        future, loop = Future(), asyncio.get_running_loop()
+        asyncio._set_running_loop(None)  # as on a real thread: Django refuses database calls where a loop runs
+        try:
+            future.set_result(function(*arguments))
+        finally:
+            asyncio._set_running_loop(loop)
         return future
