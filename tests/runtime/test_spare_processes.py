@@ -136,6 +136,7 @@ def test_a_spare_process_says_whether_the_application_has_what_is_wanted(
         early[0].prepare(
             {
                 "app": "app",
+                "role": "both",
                 "flags": flags,
                 "log_format": "json",
                 "log_level": "info",
