@@ -405,7 +405,7 @@ def runs_never_begin(site: Site) -> Iterator[None]:
 @contextmanager
 def runs_are_not_planned(site: Site) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bothends.worker.maintenance.plan", lambda *_: 1 / 0)
+        patch.setattr("bothends.worker.maintenance.plan", lambda *_, **__: 1 / 0)
         site.lets_pass(20)
         yield
 
