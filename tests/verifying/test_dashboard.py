@@ -150,7 +150,8 @@ def test_above_a_limit_nothing_is_sent_and_the_command_does_it(ends, dashboard, 
     for page in (client.get("/resend", params=asked), client.post("/resend", data=asked | {"seen": plan["seen"]})):
         assert (plan["command"] in html.unescape(page.text), 'method="post"' in page.text) == (True, False)
     assert resends(ends) == []
-    assert ends.json(*shlex.split(plan["command"])[1:], "--dry-run")["events"] == 12
+    report = ends.json(*shlex.split(plan["command"])[1:], "--dry-run", status=1)  # the second key has no events
+    assert (report["events"], report["not_kept"]) == (12, [f"key {ODD}"])
 
 
 def test_a_resend_that_takes_too_long_is_stopped_and_leaves_its_turn(ends, dashboard, monkeypatch):
