@@ -25,6 +25,7 @@ NAMES = (
     "peers",
     "latency",
     "consumers",
+    "deliveries",
     "tasks",
     "sagas",
     "footprint",
@@ -50,6 +51,7 @@ NAMES = (
     "check",
     "scale",
 )
+_COMPARING = ("worker", "brokers", "baseline", "deliveries")
 RESULTS = Path(__file__).parent / "results"
 PAGE = Path(__file__).parents[1] / "docs" / "benchmarks.md"
 ROUNDS_MAX = 1000
@@ -112,7 +114,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all reports, as one array, to FILE")
     parser.add_argument("--rounds", type=int, metavar="N", help="rounds of each bench (default: what it needs)")
     parser.add_argument("--only", metavar="NAMES", help="of the bench `peers` or `brokers`: these, separated by commas")
-    parser.add_argument("--against", metavar="COMMIT", help="of `worker`, `brokers` or `baseline`: the commit to compare with")
+    parser.add_argument("--against", metavar="COMMIT", help=f"the commit to compare with, for {', '.join(_COMPARING)}")
     parser.add_argument("--page", action="store_true", help="measure nothing: make plots and page from bench/results")
     parser.add_argument("--no-page", action="store_true", help="keep the results, but leave plots and page as they are")
     options = parser.parse_args(arguments)
@@ -123,8 +125,8 @@ def main(arguments: list[str] | None = None) -> int:
     only = options.only.split(",") if options.only else []
     if only and options.names not in (["peers"], ["brokers"]):
         parser.error("--only goes with the one name peers, or brokers")
-    if options.against and options.names not in (["worker"], ["brokers"], ["baseline"]):
-        parser.error("--against goes with the one name worker, brokers or baseline")
+    if options.against and options.names not in [[name] for name in _COMPARING]:
+        parser.error("--against goes with the one name worker, brokers, baseline or deliveries")
     names = [] if options.page else options.names or NAMES
     kept = not (options.quick or only or options.against)
     results: dict[str, dict[str, Any] | None] = {}

@@ -18,6 +18,8 @@ write-ahead log; {latency.poll_p50_ms} ms when it polls |
 `pipeline=True`; {worker.worker_batch_1_per_s} with a batch handler |
 | the same with an ORM, default settings and PostgreSQL as the broker | {consumers.sqlalchemy_bothends_per_s} events/s with \
 SQLAlchemy, {consumers.django_bothends_per_s} with Django |
+| a message that comes alone, to one of 30 consumers, costs a worker | {deliveries.plain_together_worker_ms} ms of processor \
+time; {deliveries.effects_together_worker_ms} ms with `effects=True` |
 """
 """Here a figure's name begins with that of its bench."""
 
@@ -98,6 +100,49 @@ With a handler that also waits 20 ms, the defaults reach {waiting_bothends_per_s
 pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight jobs at once and deletes finished ones. Both
 have uvloop, asyncpg in the handler without an ORM, and eight threads for a synchronous ORM. pgqueuer's own queue uses asyncpg,
 procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no results.
+""",
+    "deliveries": """\
+## One message at a time
+
+A backlog shares its transactions among many messages, but ordinary traffic does not. Here one worker has {consumers} consumers
+on ten topics, and each consumer gets {rate} messages a second. The first figure in a cell is for messages that all consumers
+get together, and the second for the same messages spread out over time. The handler inserts a row. With `effects=True` it is a
+coroutine that first makes one `ctx.once`. bothends has PostgreSQL as the broker unless Kafka is named.
+
+The figures are for one delivery, from {rounds} rounds. The server's time is that of the worker's sessions. Producers and relays
+are not counted. The task queues have no inbox. The hand-written loop has an inbox and the same round trips as bothends, but no
+retries, timeouts or second worker.
+
+| | Worker's processor time, ms | Server's, ms | Statements | Context switches | Threads |
+|---|---|---|---|---|---|
+"""
+    + "".join(
+        f"| {name} | "
+        + "".join(
+            f"{{{row}_together_{what}}} / {{{row}_spread_{what}}} | "
+            for what in ("worker_ms", "server_ms", "statements", "switches")
+        )
+        + f"{{{row}_together_threads}} |\n"
+        for row, name in {
+            "plain": "bothends",
+            "effects": "bothends, `effects=True`",
+            "kafka": "bothends on Kafka",
+            **_PEERS,
+            "loop": "hand-written loop",
+        }.items()
+    )
+    + """
+| Processor time, as a share of that of commit `{against}` | Worker, together | Worker, spread out | Server, together |
+|---|---|---|---|
+"""
+    + "".join(
+        f"| {name} | {{{row}_together_worker_ratio:spread}} | {{{row}_spread_worker_ratio:spread}} | "
+        f"{{{row}_together_server_ratio:spread}} |\n"
+        for row, name in {"plain": "plain handler", "effects": "`effects=True`", "kafka": "on Kafka"}.items()
+    )
+    + """
+Behind PgBouncer, workers get no notifications and must poll. There {replicas} idle workers of this service cost the server
+{pooled_server_s_per_min} processor seconds a minute, and those of the older commit {pooled_before_server_s_per_min}.
 """,
     "sagas": """\
 ## Sagas, beside DBOS

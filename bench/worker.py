@@ -111,6 +111,7 @@ def code_of(commit: str) -> Iterator[Path]:
         raise SystemExit(f"--against {commit}: {packed.stderr.decode().strip()}")
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run(["tar", "-x", "-C", folder], input=packed.stdout, check=True)
+        subprocess.run([sys.executable, "-m", "compileall", "-q", folder], check=True)  # many processes will import it
         yield Path(folder) / "src"
 
 

@@ -25,9 +25,12 @@ from bench.replicas.shape import DONE, Shape
 from bench.replicas.wire import Wire, wire
 from bothends.brokers import open_broker
 
-__all__ = ["PEERS", "Burst", "Idle", "Replica", "Shape", "Site", "fresh_site", "idle_use", "site", "versions"]
+__all__ = ["LOOP", "PEERS", "Burst", "Idle", "Replica", "Shape", "Site", "fresh_site", "idle_use", "site", "versions"]
 
 PEERS = ("procrastinate", "pgqueuer")
+LOOP = "loop"
+"""The hand-written worker."""
+_OTHERS = (*PEERS, LOOP)
 _PINS = ROOT / "bench" / "consumers" / "peers.txt"
 _LOOK_S = 0.05
 
@@ -119,6 +122,7 @@ class Site:
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="be-")))
         self.database = stack.enter_context(psycopg.connect(url, autocommit=True))
         self.replicas: list[Replica] = []
+        self._stopped: list[Replica] = []
         self._added = 0
         self._paths = [code, os.environ.get("PYTHONPATH"), ROOT]
         if contender in PEERS:
@@ -150,7 +154,7 @@ class Site:
     def start(self, verb: str = "work", *, counted: bool = False, waits: bool = True, **settings: object) -> Replica:
         """Starts a worker, or with the verb ``relay`` a relay, and ``waits`` until it is ready."""
         through = self._stack.enter_context(wire(self._url)) if counted else None
-        module = f"bench.replicas.with_{self.contender}" if self.contender in PEERS else "bothends"
+        module = f"bench.replicas.with_{self.contender}" if self.contender in _OTHERS else "bothends"
         log = self.folder / f"{verb}-{len(self.replicas)}.log"
         with log.open("w") as output:
             process = psutil.Popen(
@@ -168,8 +172,14 @@ class Site:
             self.until(started.is_ready)
         return started
 
+    def stop(self, replica: Replica) -> None:
+        """Lets a process end in its orderly way, so that the next one need not wait for its partitions."""
+        replica.process.terminate()
+        replica.process.wait(WAIT_S)
+        self._stopped.append(replica)
+
     def start_relay(self) -> None:
-        if self.contender not in PEERS:
+        if self.contender not in _OTHERS:
             self.start("relay")
 
     def add(self, count: int, rate: int | None = None) -> dict[int, float]:
@@ -178,12 +188,20 @@ class Site:
         said = self.call(f"bench.replicas.with_{self.contender}", "add", first, count, *[rate] * bool(rate))
         return dict(enumerate(json.loads(said), first)) if rate else {}
 
+    def pace(self, count: int, traffic: str) -> None:
+        """Gives each consumer so many messages, one at a time."""
+        first, self._added = self._added, self._added + count
+        self.call(f"bench.replicas.with_{self.contender}", "pace", first, count, traffic)
+
     def ask(self, query: str) -> list[tuple[Any, ...]]:
         return self.database.execute(query.encode()).fetchall()
 
+    def count_done(self) -> int:
+        return int(self.ask("select count(*) from done")[0][0])
+
     def left(self) -> int:
         """Returns how many of the added messages have had no effect yet."""
-        return int(self._added * self.shape.consumers - self.ask("select count(*) from done")[0][0])
+        return self._added * self.shape.consumers - self.count_done()
 
     def until(self, what: Callable[[], object], meanwhile: Callable[[], object] = lambda: None) -> None:
         """Gives up when no message has had its effect for ``WAIT_S``, or a process has failed."""
@@ -191,7 +209,8 @@ class Site:
         while not what():
             if (now_left := self.left()) != left:
                 left, deadline = now_left, time.monotonic() + WAIT_S
-            if time.monotonic() > deadline or any((one.process.poll() or 0) > 0 for one in self.replicas):
+            has_failed = any((one.process.poll() or 0) > 0 for one in self.replicas if one not in self._stopped)
+            if time.monotonic() > deadline or has_failed:
                 said = "\n".join(f"{one.log.name}: {one.log.read_text()[-1500:]}" for one in self.replicas)
                 raise RuntimeError(f"{self.contender} has failed or stalled, with {left} messages left\n{said}")
             meanwhile()
@@ -238,7 +257,7 @@ def site(contender: str, shape: Shape, url: str, broker: str | None = None, code
                 stack.callback(opened.delete_topic, topic)
         made = Site(contender, shape, url, broker, code, stack)
         made.database.execute(DONE)
-        if contender in PEERS:
+        if contender in _OTHERS:
             made.call(f"bench.replicas.with_{contender}", "install")
         else:
             made.call("bothends", "schema", "apply")
@@ -251,7 +270,7 @@ def fresh_site(contender: str, shape: Shape, code: Path | None = None) -> Iterat
     """The same in a database of its own. A contender such as ``kafka`` is bothends with that broker."""
     with tempfile.TemporaryDirectory(prefix="be-") as folder, places.database(tables=False) as url:
         broker = None
-        if contender not in ("bothends", *PEERS):
+        if contender not in ("bothends", *_OTHERS):
             broker = f"embedded:///{folder}/events.db" if contender == "embedded" else places.service_url(contender)
         with site("bothends" if broker else contender, shape, url, broker, code) as made:
             yield made

@@ -7,9 +7,10 @@ import json
 import os
 import sys
 import time
+from collections.abc import Container, Iterator
 from typing import Literal, NamedTuple
 
-__all__ = ["DONE", "INSERT", "Shape", "database", "given", "note", "say_ready", "wait_outside"]
+__all__ = ["DONE", "INSERT", "RATE", "TRAFFICS", "Shape", "database", "given", "note", "paced", "say_ready", "wait_outside"]
 
 DONE = "create table done (consumer int not null, id int not null, at double precision not null)"
 INSERT = "insert into done values (%s, %s, %s)"
@@ -17,6 +18,10 @@ INSERT = "insert into done values (%s, %s, %s)"
 TOPICS_MAX = 10
 THREADS = 4
 """What a consumer of bothends runs at once by default. The peers get as much for each consumer."""
+RATE = 2
+"""Messages a second for each consumer, when they come one at a time."""
+TRAFFICS = ("together", "spread")
+"""All topics get their message in one transaction, or one topic after the other."""
 
 
 class Shape(NamedTuple):
@@ -37,6 +42,10 @@ class Shape(NamedTuple):
     def at_once(self) -> int:
         return self.consumers * (self.concurrency or THREADS)
 
+    def consumers_of(self, topics: Container[int]) -> list[int]:
+        """Returns the numbers of the consumers that read the topics with these numbers."""
+        return [number for number in range(self.consumers) if number % TOPICS_MAX in topics]
+
 
 def given() -> Shape:
     return Shape(*json.loads(os.environ["BENCH_SHAPE"]))
@@ -44,6 +53,18 @@ def given() -> Shape:
 
 def database() -> str:
     return os.environ["BENCH_DATABASE"]
+
+
+def paced(first: str, count: str, traffic: str) -> Iterator[tuple[int, list[int]]]:
+    """Yields each id with the numbers of the topics that must get it now. Takes the arguments of the verb ``pace``."""
+    topics = list(range(len(given().topics)))
+    groups = [topics] if traffic == "together" else [[topic] for topic in topics]
+    due = time.monotonic()
+    for id in range(int(first), int(first) + int(count)):
+        for group in groups:
+            time.sleep(max(0.0, due - time.monotonic()))
+            yield id, group
+            due += 1 / RATE / len(groups)
 
 
 def note(what: Literal["began", "ended"], consumer: int, id: int) -> None:

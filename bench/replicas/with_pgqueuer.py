@@ -1,4 +1,7 @@
-"""pgqueuer: an entrypoint for each consumer, and a pool of up to eight for handlers. Verbs: install, add FIRST COUNT, work."""
+"""pgqueuer: an entrypoint for each consumer, and a pool of up to eight for handlers.
+
+Verbs: install, add FIRST COUNT, pace FIRST COUNT TRAFFIC, work.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +14,23 @@ import asyncpg
 import uvloop
 from pgqueuer import AsyncpgDriver, Queries, QueueManager
 
-from bench.replicas.shape import database, given, say_ready, wait_outside
+from bench.replicas.shape import database, given, paced, say_ready, wait_outside
 
 
-async def main(verb: str, first: int = 0, count: int = 0) -> None:
+async def main(verb: str, *words: str) -> None:
     shape, queries = given(), Queries(AsyncpgDriver(await asyncpg.connect(database())))
+
+    async def enqueue(jobs: list[tuple[int, int]]) -> None:
+        await queries.enqueue([f"c{number}" for number, _ in jobs], [b"%d %d" % job for job in jobs], [0] * len(jobs))
+
     if verb == "install":
         await queries.install()
     elif verb == "add":
-        jobs = [(number, id) for id in range(first, first + count) for number in range(shape.consumers)]
-        await queries.enqueue([f"c{number}" for number, _ in jobs], [b"%d %d" % job for job in jobs], [0] * len(jobs))
+        first, count = map(int, words)
+        await enqueue([(number, id) for id in range(first, first + count) for number in range(shape.consumers)])
+    elif verb == "pace":
+        for id, topics in paced(*words):
+            await enqueue([(number, id) for number in shape.consumers_of(topics)])
     else:
         manager, pool = QueueManager(queries), await asyncpg.create_pool(database(), min_size=0, max_size=8)
 
@@ -37,4 +47,4 @@ async def main(verb: str, first: int = 0, count: int = 0) -> None:
 
 
 if __name__ == "__main__":
-    uvloop.run(main(sys.argv[1], *map(int, sys.argv[2:])))
+    uvloop.run(main(sys.argv[1], *sys.argv[2:]))

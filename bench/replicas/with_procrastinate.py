@@ -1,4 +1,7 @@
-"""procrastinate: one worker with a task for each consumer, and a pool of up to eight. Verbs: install, add FIRST COUNT, work."""
+"""procrastinate: one worker with a task for each consumer, and a pool of up to eight.
+
+Verbs: install, add FIRST COUNT, pace FIRST COUNT TRAFFIC, work.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,10 @@ import sys
 import procrastinate
 import uvloop
 
-from bench.replicas.shape import database, given, say_ready, wait_outside
+from bench.replicas.shape import database, given, paced, say_ready, wait_outside
 
 
-async def main(verb: str, first: int = 0, count: int = 0) -> None:
+async def main(verb: str, *words: str) -> None:
     shape = given()
     app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=database(), min_size=1, max_size=8))
 
@@ -23,12 +26,17 @@ async def main(verb: str, first: int = 0, count: int = 0) -> None:
         if verb == "install":
             await app.schema_manager.apply_schema_async()
         elif verb == "add":
+            first, count = map(int, words)
             for number, task in enumerate(tasks):
                 await task.batch_defer_async(*({"consumer": number, "id": id} for id in range(first, first + count)))
+        elif verb == "pace":
+            for id, topics in paced(*words):
+                jobs = [tasks[number].configure().make_new_job(consumer=number, id=id) for number in shape.consumers_of(topics)]
+                await app.job_manager.batch_defer_jobs_async(jobs)
         else:
             say_ready()
             await app.run_worker_async(concurrency=shape.at_once, delete_jobs="always")
 
 
 if __name__ == "__main__":
-    uvloop.run(main(sys.argv[1], *map(int, sys.argv[2:])))
+    uvloop.run(main(sys.argv[1], *sys.argv[2:]))

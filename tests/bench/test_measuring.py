@@ -64,6 +64,18 @@ FIGURES = {
         "add_over_insert",
     },
     "tasks": {f"bothends_{what}" for what in ("per_s", "enqueue_ms", "caller_cpu_ms", "worker_cpu_ms")},
+    "deliveries": {
+        *(
+            f"{name}_{traffic}_{what}"
+            for name in ("plain", "plain_before", "loop")
+            for traffic in ("together", "spread")
+            for what in ("worker_ms", "server_ms", "switches", "threads")
+        ),
+        *(f"{name}_{traffic}_statements" for name in ("plain", "loop") for traffic in ("together", "spread")),
+        *(f"plain_{traffic}_{what}_ratio" for traffic in ("together", "spread") for what in ("worker", "server")),
+        "pooled_server_s_per_min",
+        "pooled_before_server_s_per_min",
+    },
     "sagas": {"bothends_per_s", "bothends_alone_ms"},
     "urgent": {"wait_s", "longest_s"},
     "limits": {
@@ -190,6 +202,7 @@ GOALS = {
     "footprint": [6, 600, 16] * 2,
     "waiting": [1000, 16, 30],
     "rolling": [0] * 3,
+    "deliveries": [0.5, 0.55, 0.67, 25, 30, 6.5],
     "baseline": [1.1, 1.1, 1.0],
 }
 SMALLER: dict[str, dict[str, Any]] = {
@@ -216,6 +229,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "waiting": {},
     "rolling": {},
     "baseline": {"COMMIT": "HEAD"},
+    "deliveries": {"COMMIT": "HEAD"},
     "dashboard": {"INBOX_QUICK": 1_000},
     "embedded": {"EVENTS_QUICK": 120, "ALONE_QUICK": 20},
     "peers": {"QUICK": Sizes(backlog=200, live=100, seconds=0.4, warm_seconds=0.1)},
@@ -230,7 +244,7 @@ def test_each_handler_of_consumers_gets_a_rate_without_the_peers(handler: str) -
             assert turn() > 0
 
 
-@pytest.mark.needs("postgresql", "kafka", "amqp", "redis", "mqtt", "sqs", "pubsub", "servicebus")
+@pytest.mark.needs("postgresql", "kafka", "amqp", "redis", "mqtt", "sqs", "pubsub", "servicebus", "pgbouncer")
 @pytest.mark.parametrize("name", [name for name in NAMES if name != "consumers"])  # tested above
 def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = importlib.import_module(f"bench.{name}")
@@ -247,7 +261,7 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
         assert set(found["figures"]) == FIGURES[name]
     elif name == "growth":
         assert {f"{what}_{size}_us" for what in ("add", "relay", "handle") for size in (0, 200)} <= set(found["figures"])
-    if name in ("footprint", "waiting", "rolling", "tasks", "sagas"):  # without the peers' rows
+    if name in ("footprint", "waiting", "rolling", "tasks", "sagas", "deliveries"):  # without the peers' rows
         assert "\n| bothends | " in page._filled(SECTIONS[name], found)
     elif name in SECTIONS and name not in ("worker", "kill"):  # these two ran with fewer kinds than their tables have
         assert page._filled(SECTIONS[name], found).count("\n") == SECTIONS[name].count("\n")
