@@ -18,8 +18,8 @@ write-ahead log; {latency.poll_p50_ms} ms when it polls |
 `pipeline=True`; {worker.worker_batch_1_per_s} with a batch handler |
 | the same with an ORM, default settings and PostgreSQL as the broker | {consumers.sqlalchemy_bothends_per_s} events/s with \
 SQLAlchemy, {consumers.django_bothends_per_s} with Django |
-| a message that comes alone, to one of 30 consumers, costs a worker | {deliveries.plain_together_worker_ms} ms of processor \
-time; {deliveries.effects_together_worker_ms} ms with `effects=True` |
+| with 30 consumers that each get one message at a time | a delivery costs the worker {deliveries.plain_together_worker_ms} ms \
+of processor time, or {deliveries.effects_together_worker_ms} ms with `effects=True` |
 """
 """Here a figure's name begins with that of its bench."""
 
@@ -141,7 +141,9 @@ retries, timeouts or second worker.
         for row, name in {"plain": "plain handler", "effects": "`effects=True`", "kafka": "on Kafka"}.items()
     )
     + """
-Behind PgBouncer, workers get no notifications and must poll. There {replicas} idle workers of this service cost the server
+Single rounds differ widely on a shared machine, so add `--rounds 10` when you compare two commits.
+
+Behind PgBouncer, workers get no notifications and must poll. In that setup, {replicas} idle workers cost the server
 {pooled_server_s_per_min} processor seconds a minute, and those of the older commit {pooled_before_server_s_per_min}.
 """,
     "sagas": """\
