@@ -150,8 +150,9 @@ def _start_workers(sites: Mapping[str, Site], warm_up: int, *, counted: bool = F
 
 def _take_turn(site: Site, worker: Replica, messages: int, traffic: str) -> dict[str, float]:
     """Returns the cost of one delivery. The turn begins after one more message for each consumer, so that it does not include
-    the time in which the producer starts."""
-    begins_at = site.count_done() + site.shape.consumers
+    the time in which the producer starts. If an overloaded machine lets that moment pass, all of it is counted."""
+    at_start = _read_usage(site, worker)
+    begins_at = at_start.deliveries + site.shape.consumers
     with ThreadPoolExecutor(1) as pool:
         producer = pool.submit(site.pace, 1 + messages, traffic)
         site.until(lambda: site.count_done() >= begins_at or (producer.done() and producer.result()))
@@ -161,9 +162,9 @@ def _take_turn(site: Site, worker: Replica, messages: int, traffic: str) -> dict
         producer.result()
     if site.ask("select 1 from done group by consumer, id having count(*) > 1"):
         raise RuntimeError(f"{site.contender} has handled a message twice")
+    if before.deliveries == after.deliveries:
+        before = at_start
     deliveries = after.deliveries - before.deliveries
-    if not deliveries:
-        raise RuntimeError(f"the turn of {site.contender} was over before it was measured; run this on a quieter machine")
     return {
         "worker_ms": 1000 * increase(before.worker_s, after.worker_s) / deliveries,
         "server_ms": 1000 * increase(before.server_s, after.server_s) / deliveries,
