@@ -141,7 +141,7 @@ retries, timeouts or second worker.
         for row, name in {"plain": "plain handler", "effects": "`effects=True`", "kafka": "on Kafka"}.items()
     )
     + """
-Single rounds differ widely on a shared machine, so add `--rounds 10` when you compare two commits.
+Single rounds differ widely on a shared machine, so measure ten rounds when you compare two commits.
 
 Behind PgBouncer, workers get no notifications and must poll. In that setup, {replicas} idle workers cost the server
 {pooled_server_s_per_min} processor seconds a minute, and those of the older commit {pooled_before_server_s_per_min}.
