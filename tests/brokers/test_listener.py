@@ -5,7 +5,8 @@ import sys
 from unittest.mock import Mock
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.database_listener import Listener, Quiet
+from bothends.brokers.database_listener import Listener
+from bothends.brokers.log.quiet import Quiet
 
 
 def test_a_subscription_is_asked_only_about_its_own_partitions():

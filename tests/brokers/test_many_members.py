@@ -172,7 +172,7 @@ def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatc
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
     topic, read = process.topic(), log_tables.PostgresqlLogTables.read
     records = process.enter_context(closing(process.broker.open_records()))
-    records._quiet = quiet = records._listener.add()
+    records.quiet = quiet = records._listener.add()
     assert quiet.news.wait(HANG_S)
 
     def overtaken(*given: Any) -> Any:

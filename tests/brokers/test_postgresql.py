@@ -241,7 +241,7 @@ def _expires_beside_a_backup(broker: Any, url: str, topic: str) -> None:
 def listening(records: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Records whose listener has begun, and looks at no end by itself."""
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
-    records._quiet = quiet = records._listener.add()
+    records.quiet = quiet = records._listener.add()
     assert quiet.news.wait(HANG_S)
     return records
 

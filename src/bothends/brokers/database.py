@@ -18,18 +18,20 @@ from typing import Any, cast
 import msgspec
 
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
-from bothends.brokers.database_listener import Listener, Quiet
+from bothends.brokers.database_listener import Listener
 from bothends.brokers.database_readers import Readers
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.log.log import Topic
+from bothends.brokers.log.quiet import Quiet
 from bothends.brokers.log.refusing import refusals, refused_topics
+from bothends.brokers.log.shared_poller import Page, Place, SharedPoller
 from bothends.brokers.notes import read_note
 from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask, parts_of
 from bothends.core.retention import Window
 from bothends.core.risks import Risk
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.message import Headers, Record, RecordPosition
+from bothends.message import Headers, Record, position_of
 from bothends.stores import open_store
 from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, LogTables, TopicUnusable
 from bothends.stores.receipts import Fate, Receipt
@@ -63,24 +65,25 @@ class Confirmed:
 
 
 class DatabaseRecords:
-    """Implements ``log.Records``, ``LooksUpMany`` and ``Wakes``, for one thread at a time. It appends on ``tables``, which
-    are its own, and borrows one of the ``readers`` for all else. With ``writes``, ``ping`` asks whether the server takes
-    events."""
+    """Implements ``log.Records``, ``LooksUpMany``, ``Wakes`` and ``ReadsTogether``, for one thread at a time. It appends on
+    ``tables``, which are its own, and borrows one of the ``readers`` for all else. With ``writes``, ``ping`` asks whether the
+    server takes events."""
 
     def __init__(
         self,
         tables: LogTables,
         readers: Readers,
         listener: Listener,
+        poller: SharedPoller,
         keep_s: float | None,
         confirmed: Confirmed,
         *,
         writes: bool,
     ) -> None:
-        self._tables, self._readers, self._listener = tables, readers, listener
+        self._tables, self._readers, self._listener, self.poller = tables, readers, listener, poller
         self._keep_s, self._confirmed, self._writes = keep_s, confirmed, writes
         self._turn = 0
-        self._quiet: Quiet | None = None
+        self.quiet: Quiet | None = None
         """Is set once this object serves a subscription."""
         self._expire_at = 0.0
 
@@ -209,40 +212,52 @@ class DatabaseRecords:
             return tables.leaps(topic)
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
-        if (quiet := self._quiet) is not None:
+        if (quiet := self.quiet) is not None:
             if quiet.ends.get(partition) == (log, offset):
                 return []
             quiet.reading(partition)
         with self._lent() as tables:
             page = tables.read(*partition, offset, min(max_records, _READ_MAX))
-        if page is None or log not in (None, page.log):
-            return []
-        topic, number = partition
-        if not page.low <= offset <= page.high:
-            raise PositionLost(topic, number, position=offset, low=page.low, high=page.high)
-        rows = page.rows if log is None or not max_records else _unbroken(partition, offset, page)
-        if quiet is not None and log is not None and (rows[-1][0] + 1 if rows else offset) == page.high:
-            quiet.read_to_end(partition, log, page.high)
-        return [
-            Record(RecordPosition(topic, number, at), key, value, _headers(headers), at_ms, page.log)
-            for at, at_ms, key, value, headers in rows
-        ]
+        records, high = _page_of(partition, offset, log, page, has_rows=max_records > 0)
+        if quiet is not None and log is not None and (records[-1].origin.offset + 1 if records else offset) == high:
+            quiet.read_to_end(partition, log, high)
+        return records
+
+    def pages(self, wanted: Mapping[Place, int]) -> dict[Place, Page | None]:
+        try:
+            with self._lent() as tables:
+                read = tables.pages([(*partition, offset, count) for (partition, offset, _), count in wanted.items()])
+        except TopicUnusable as error:
+            return dict.fromkeys([place for place in wanted if place[0].topic == error.topic] or wanted)
+        except Exception as error:  # each subscription reads alone next, and reports the error if it lasts
+            _log.debug("shared_read_failed", error=error)
+            return dict.fromkeys(wanted)
+        found: dict[Place, Page | None] = {}
+        for place, page in zip(wanted, read, strict=False):
+            try:
+                found[place] = _page_of(*place, page, has_rows=True)
+            except PositionLost:
+                found[place] = None
+        return found
+
+    def is_watching(self) -> bool:
+        return not self._listener.has_failed
 
     def version(self) -> int:
-        if self._quiet is None:
-            self._quiet = self._listener.add()
-        self._quiet.news.clear()
+        if self.quiet is None:
+            self.quiet = self._listener.add()
+        self.quiet.news.clear()
         self._listener.check()
         return 0  # ``wait`` knows from the listener whether something is new
 
     def wait(self, version: int, timeout_s: float) -> None:
-        if self._quiet is not None:
-            self._quiet.news.wait(timeout_s)
+        if self.quiet is not None:
+            self.quiet.news.wait(timeout_s)
 
     rest = wait
 
     def wake(self) -> None:
-        if (quiet := self._quiet) is not None:
+        if (quiet := self.quiet) is not None:
             quiet.news.set()
 
     # Names of groups
@@ -261,7 +276,7 @@ class DatabaseRecords:
             tables.disown(group)
 
     def close(self) -> None:
-        quiet, self._quiet = self._quiet, None
+        quiet, self.quiet = self.quiet, None
         if quiet is not None:
             self._listener.remove(quiet)
         self._readers.release(self)
@@ -297,6 +312,22 @@ def _headers(packed: bytes) -> Headers:
         return [("unreadable-headers", packed)]
 
 
+def _page_of(partition: Partition, offset: int, log: str | None, page: LogPage | None, *, has_rows: bool) -> Page:
+    """Checks what was read from ``offset`` on, and raises PositionLost. A topic that is gone, or has another id than ``log``,
+    ends at ``offset``. ``has_rows`` says whether any record was asked for."""
+    if page is None or log not in (None, page.log):
+        return Page([], offset)
+    topic, number = partition
+    if not page.low <= offset <= page.high:
+        raise PositionLost(topic, number, position=offset, low=page.low, high=page.high)
+    rows = _unbroken(partition, offset, page) if log is not None and has_rows else page.rows
+    records = [
+        Record(position_of((topic, number, at)), key, value, _headers(headers), at_ms, page.log)
+        for at, at_ms, key, value, headers in rows
+    ]
+    return Page(records, page.high)
+
+
 def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[int, int, bytes | None, bytes | None, bytes]]:
     """Returns the rows that follow ``offset`` without a gap. Raises PositionLost if the very next record is missing."""
     topic, number = partition
@@ -321,7 +352,7 @@ def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[in
 
 class DatabaseBroker(RecordsBroker):
     """Implements ``Broker``, ``Expires`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL. All
-    users of one object, and of those that ``grouped`` returns, share its listener and its readers."""
+    users of one object, and of those that ``grouped`` returns, share its listener, its readers and its poller."""
 
     _may_share_database = True
 
@@ -341,11 +372,11 @@ class DatabaseBroker(RecordsBroker):
         self._open_tables = partial(self._database.log_tables, time_left)
         self._readers = Readers(self._open_tables, self._database.url)
         self._listener = Listener(self._open_tables, self._readers)
+        self._poller = SharedPoller()
 
     def open_records(self) -> DatabaseRecords:
-        return DatabaseRecords(
-            self._open_tables(), self._readers, self._listener, self._keep_s, self._confirmed, writes=self._store is None
-        )
+        shared = (self._readers, self._listener, self._poller)
+        return DatabaseRecords(self._open_tables(), *shared, self._keep_s, self._confirmed, writes=self._store is None)
 
     def add_outbox(self, database_url: str) -> bool:
         self._confirmed.shared_fates.add(shares_fate := database_url == self._database.url)

@@ -15,12 +15,13 @@ from collections.abc import Callable, Collection
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.database_readers import ASK_AGAIN_S, Readers
+from bothends.brokers.log.quiet import Quiet
 from bothends.core.thread_context import empty_context
 from bothends.errors import PublishError
 from bothends.stores.log_tables import LogTables, TopicEnds, TopicUnusable
 from bothends.telemetry import logs
 
-__all__ = ["Listener", "Quiet"]
+__all__ = ["Listener"]
 
 _log = logs.get("brokers")
 
@@ -31,25 +32,6 @@ _POLL_MIN_S, _POLL_S = 0.01, 0.1
 """The same without notifications: after a look that found news, and at most."""
 _TURN_S = 0.1
 """Seconds within which the thread notices that its last subscription is gone."""
-
-
-class Quiet:
-    """Has the quiet partitions of one subscription."""
-
-    def __init__(self, lock: threading.Lock) -> None:
-        self._lock = lock
-        self.ends: dict[Partition, tuple[str, int] | None] = {}
-        """The topic's id, and the end. None from the start of a read on, so that news during the read are not missed."""
-        self.news = threading.Event()
-
-    def reading(self, partition: Partition) -> None:
-        with self._lock:
-            self.ends[partition] = None
-
-    def read_to_end(self, partition: Partition, log: str, end: int) -> None:
-        with self._lock:
-            if partition in self.ends:
-                self.ends[partition] = (log, end)
 
 
 class Listener:
@@ -78,6 +60,10 @@ class Listener:
     def remove(self, quiet: Quiet) -> None:
         with self._lock:
             self._all.remove(quiet)
+
+    @property
+    def has_failed(self) -> bool:
+        return self._error is not None
 
     def check(self) -> None:
         """Raises the error of the thread's latest look. In an outage the thread alone tries again, for all subscriptions."""
@@ -121,13 +107,15 @@ class Listener:
         with self._lock:
             woken = {quiet for quiet, partition in changed if quiet.ends.pop(partition, False) is not False}
         for quiet in woken:
-            quiet.news.set()
+            quiet.wake()
 
     def _wake_all(self) -> None:
         with self._lock:
-            for quiet in self._all:
+            woken = list(self._all)
+            for quiet in woken:
                 quiet.ends.clear()
-                quiet.news.set()
+        for quiet in woken:
+            quiet.wake()
 
     # In the thread
 

@@ -100,7 +100,7 @@ class OffsetTracker(Generic[P]):
     @property
     def room(self) -> int:
         """How many more records may be handed out now; never negative."""
-        return max(0, self._unsettled_max - sum([len(run) for run in self._runs.values()]))
+        return max(0, self._unsettled_max - sum([len(run._in_flight) for run in self._runs.values()]))
 
     def begin(self, partition: P, position: int) -> None:
         """Begins to track a partition that was assigned to this member. Forgets what is left of an earlier assignment."""
@@ -127,6 +127,10 @@ class OffsetTracker(Generic[P]):
 
     def next(self, partition: P) -> int:
         return self._runs[partition].next
+
+    def nexts(self) -> dict[P, int]:
+        """Returns ``next`` of each partition."""
+        return {partition: run.next for partition, run in self._runs.items()}
 
     def to_store(self) -> dict[P, int]:
         """Returns the positions that are not stored."""

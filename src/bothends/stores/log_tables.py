@@ -112,6 +112,10 @@ class LogTables(Protocol):
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
         """Returns None if there is no such partition."""
 
+    def pages(self, wanted: Sequence[tuple[str, int, int, int]]) -> list[LogPage | None]:
+        """Does what ``read`` does for each of these arguments, by one statement. Once the answer has a few megabytes, the
+        remaining pages are left out. Raises TopicUnusable."""
+
     def listen(self) -> bool:
         """Returns False if no notification can come, as behind a pooler."""
 

@@ -20,7 +20,7 @@ from bothends.brokers.time_limit import time_left
 from bothends.errors import StoreUnavailable
 from bothends.stores.groups import Digest, TopicLog
 
-__all__ = ["Seat"]
+__all__ = ["Seat", "store_together"]
 
 _STORED_S = 1.0
 """Seconds that a poll waits at most until a position is stored, for consumers that must never handle a message twice."""
@@ -92,8 +92,10 @@ class Seat:
             return self.answer
 
     def has_news(self, since: Assignment | None) -> bool:
-        """Returns whether ``beat`` has another answer than ``since``. Any thread may call it."""
-        return self.ended or self.answer is not since
+        """Returns whether ``beat`` would raise an error, or return another answer than ``since``. Any thread may call it."""
+        answered_at = self.answered_at
+        has_expired = answered_at is not None and time.monotonic() >= answered_at + groups.LEASE_S
+        return self.ended or self.answer is not since or has_expired
 
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
         with self._changed:
@@ -136,8 +138,11 @@ class Seat:
                     self._changed.notify_all()
 
     def answered(self, answer: Assignment, asked_at: float) -> None:
+        """Keeps the earlier answer if only positions differ: under the same epoch, the member has stored those itself."""
         with self._changed:
-            self.answer, self.answered_at = self._without_given_up(answer), asked_at
+            answer, self.answered_at = self._without_given_up(answer), asked_at
+            if _without_positions(answer) != _without_positions(self.answer):
+                self.answer = answer
 
     def _without_given_up(self, answer: Assignment) -> Assignment:
         return replace(
@@ -151,3 +156,17 @@ class Seat:
         with self._changed:
             self._error, self.ended = self._error or error, True
             self._changed.notify_all()
+
+
+def store_together(due: Sequence[tuple[Seat, dict[Partition, Claim]]]) -> None:
+    """Does what ``store`` does for seats without ``at_most_once``. The seats of one database share one statement."""
+    for changed in {seat._changed for seat, _ in due}:
+        with changed:
+            for seat, claims in due:
+                if seat._changed is changed:
+                    seat.to_store = seat.to_store | claims
+            changed.notify_all()
+
+
+def _without_positions(answer: Assignment) -> Assignment:
+    return replace(answer, held={partition: claim._replace(position=0) for partition, claim in answer.held.items()})

@@ -5,15 +5,18 @@ from __future__ import annotations
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from itertools import groupby
-from operator import itemgetter
+from operator import attrgetter, itemgetter
+from typing import cast
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.log.alarm import Alarm
 from bothends.brokers.log.log import Assignment, Claim, Member, Membership, Records, Wakes
+from bothends.brokers.log.quiet import Quiet
 from bothends.brokers.log.refusing import ends_member
 from bothends.brokers.log.seat import Seat
+from bothends.brokers.log.shared_poller import Page, Place, ReadsTogether, SharedPoller
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.config.urls import mask
 from bothends.core.positions import OffsetTracker
@@ -28,6 +31,7 @@ _log = logs.get("brokers")
 STORE_EVERY_S = 0.5
 _LOOK_AGAIN_S = 0.05
 _PARTITION, _OFFSET = itemgetter(0, 1), itemgetter(2)  # of a RecordPosition
+_RECORD_OFFSET = attrgetter("origin.offset")
 
 
 class OffsetSubscription:
@@ -110,6 +114,16 @@ class LogSubscription(OffsetSubscription):
         """The version of the records, if the latest poll has asked each partition and found nothing."""
         self._wakes = records if isinstance(records, Wakes) else None
         self._joined = False
+        self._seat = groups if isinstance(groups, Seat) else None
+        self._shared = records if isinstance(records, ReadsTogether) and self._seat and not at_most_once else None
+        self._is_sound = False
+        """Whether the latest poll has ended without an error, and has left room for more unsettled records."""
+        self._failed: set[Partition] = set()
+        """Partitions whose latest read failed or met a gap. Only the member's own poll reads them, and reports the cause."""
+        self._highs: dict[Partition, int] = {}
+        """The ends of partitions in which a shared read has left records."""
+        self.served_in = 0
+        """The poller's latest turn that has given this member records."""
 
     def poll(self, max_records: int, timeout_s: float) -> list[Record]:
         if self._closed:
@@ -125,7 +139,7 @@ class LogSubscription(OffsetSubscription):
         if records is None or version is None or self._due(self._offsets) or is_needed():
             return False
         self._caught_up_at = None
-        if seat := self._groups if isinstance(self._groups, Seat) else None:
+        if seat := self._seat:
             self._beat_at = 0.0
         else:  # its polls send the heartbeats
             most_s = min(most_s, max(0.0, self._beat_at - time.monotonic()))
@@ -142,11 +156,13 @@ class LogSubscription(OffsetSubscription):
         while True:
             records: list[Record] = []
             pause_s = min(max(0.0, deadline - time.monotonic()), _LOOK_AGAIN_S)
+            self._is_sound = False
             try:
                 version = self._records.version()
                 self._beat_if_due()
                 self._store_if_due()
                 records = self._read(min(max_records, self._offsets.room))
+                self._is_sound = self._offsets.room > 0
                 if self._unreadable:
                     outages.lost(self._url, self._group, next(iter(self._unreadable.values())))
                 else:
@@ -178,11 +194,13 @@ class LogSubscription(OffsetSubscription):
             partition = self._turns[0]
             self._turns.rotate(-1)
             self._unreadable.pop(partition, None)
+            self._failed.discard(partition)
             if partition in self._paused:
                 continue
             try:
                 records += self._read_partition(partition, wanted - len(records))
             except (PositionLost, PublishError) as error:
+                self._failed.add(partition)
                 if isinstance(error, PublishError) and (error.blame is Blame.TOPIC or error.lasts):
                     self._unreadable[partition] = error
                 if isinstance(error, PositionLost) and records:
@@ -212,6 +230,95 @@ class LogSubscription(OffsetSubscription):
             self._doubted[partition] = (error, time.monotonic())
             return []
 
+    # Polling together with other subscriptions
+
+    def poller(self) -> SharedPoller | None:
+        """Returns what can poll this subscription together with others, on one thread. Returns None while its next poll needs
+        a thread of its own, because it may wait, raise an error, or call ``assigned`` or ``revoked``. Never waits."""
+        shared, seat = self._shared, self._seat
+        if shared is None or seat is None or not self._is_sound or self._failed or self._doubted:
+            return None
+        return shared.poller if shared.is_watching() and not seat.has_news(self._assignment) else None
+
+    @property
+    def _quiet(self) -> Quiet | None:
+        return None if self._shared is None else self._shared.quiet
+
+    def watch(self, on_news: Callable[[], None] | None) -> None:
+        """This method and the next four are for the poller."""
+        if (quiet := self._quiet) is not None:
+            quiet.on_news = on_news
+            if on_news is not None and self._unread(quiet):
+                on_news()
+
+    def take_due_positions(self) -> tuple[Seat, dict[Partition, Claim]] | None:
+        """Returns the positions that the caller must have stored, if there are any."""
+        if not (positions := self._offsets.to_store()):
+            return None
+        self._offsets.stored(positions)
+        return cast(Seat, self._seat), self._at(positions)
+
+    def plan_read(self, room: int, recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]:
+        """Returns how many records to read from each place that may have some, which is 0 once ``room`` is used up. Also adds
+        these numbers to ``backlogs`` if the partition is known to have records, and otherwise to ``recent``."""
+        if (quiet := self._quiet) is None or not (unread := self._unread(quiet)):
+            return {}
+        self._caught_up_at = None
+        if (free := self._offsets.room) == 0:
+            self._is_sound = False
+        plan, left = {}, min(room, free)
+        share = -(-left // len(unread))
+        for place in unread:
+            partition, offset, _ = place
+            behind = self._highs.get(partition, 0) - offset
+            plan[place] = count = min(left, max(share, behind))
+            if count > 0:
+                quiet.reading(partition)
+                wanted = backlogs if behind > 0 else recent
+                wanted[place] = max(count, wanted.get(place, 0))
+                left -= count
+        return plan
+
+    def read_pages(self, wanted: Mapping[Place, int]) -> Mapping[Place, Page | None]:
+        return cast(ReadsTogether, self._shared).pages(wanted)
+
+    def take_pages(self, plan: Mapping[Place, int], pages: Mapping[Place, Page | None]) -> list[Record]:
+        """Hands out the records that were read for ``plan``, and calls ``on_news`` if more may be waiting."""
+        if (quiet := self._quiet) is None:
+            return []
+        records: list[Record] = []
+        has_more = False
+        for place, count in plan.items():
+            partition, end, log = place
+            if count <= 0 or place not in pages:
+                has_more = True
+            elif (page := pages[place]) is None:
+                self._failed.add(partition)
+                has_more = True
+            else:
+                self._turns.remove(partition)
+                self._turns.append(partition)
+                if taken := page.records[:count]:
+                    self._offsets.hand_out(partition, *map(_RECORD_OFFSET, taken))
+                    records += taken
+                    end = taken[-1].origin.offset + 1
+                if end == page.high:
+                    quiet.read_to_end(partition, log, end)
+                else:
+                    self._highs[partition], has_more = page.high, True
+        if has_more:
+            quiet.wake()
+        return records
+
+    def _unread(self, quiet: Quiet) -> list[Place]:
+        """Returns the places that may have records, in the order of their turns."""
+        nexts, claims, ends, paused = self._offsets.nexts(), self._claims, quiet.ends, self._paused
+        return [
+            (partition, offset, log)
+            for partition in self._turns
+            if ends.get(partition) != (log := claims[partition].log, offset := nexts[partition]) and partition not in paused
+        ]
+
     # Membership
 
     def _beat_if_due(self) -> None:
@@ -223,7 +330,7 @@ class LogSubscription(OffsetSubscription):
             if not self._joined:
                 self._groups.join(self._member)
                 self._joined = True
-            if isinstance(self._groups, Seat) and (answered_at := self._groups.answered_at) is not None:
+            if self._seat and (answered_at := self._seat.answered_at) is not None:
                 confirmed_at = answered_at  # read first, so that the answer is never older
             assignment = self._assignment = self._groups.beat(self._member, self._known)
         except PublishError as error:
@@ -282,6 +389,8 @@ class LogSubscription(OffsetSubscription):
         self._claims.pop(partition, None)
         self._unreadable.pop(partition, None)
         self._doubted.pop(partition, None)
+        self._failed.discard(partition)
+        self._highs.pop(partition, None)
         self._paused.discard(partition)
         if partition in self._turns:
             self._turns.remove(partition)
@@ -314,7 +423,7 @@ class LogSubscription(OffsetSubscription):
     def close(self) -> None:
         if self._closed:
             return
-        self._closed = True
+        self._closed, self._is_sound = True, False
         partitions = list(self._offsets)
         try:
             if partitions:

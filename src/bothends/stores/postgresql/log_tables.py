@@ -64,9 +64,17 @@ _LEAPS = f"""with recursive walk (number, follows, starts, stops, high) as (
 _TOPICS = """select name, t.*, array(select high from bothends_broker.ends(name) where name = any($2::text[]))
     from unnest($1::text[]) name, lateral (select * from bothends_broker.topic(name) limit 1) t"""
 """The planner expects 1,000 rows of a function. Without the limits, it would compile this and ``_LEAPS`` each time (JIT)."""
-_READ = "select * from bothends_broker.read(case set_config('jit', 'off', true) when 'off' then $1 end, $2, $3, $4, $5)"
-"""The planner takes a page for a share of its partition, and would compile the query for a large one. The setting is made
-before the function runs, and ends with the statement's transaction, so it also works behind a pooler."""
+_READ = """select "offset", at_ms, key, value, headers, log, low, high, follows, starts, stops from (
+        select r.*, sum(coalesce(length(key), 0) + coalesce(length(value), 0) + length(headers))
+            over (rows between unbounded preceding and 1 preceding) as before
+        from unnest($1::text[], $2::int[], $3::bigint[], $4::int[]) u (name, part, wanted, most)
+        left join bothends_broker.read(
+            case set_config('jit', 'off', true) when 'off' then name end, part, wanted, most, $5) r on true) pages
+    where coalesce(before, 0) < $6"""
+"""Each page begins with a row that describes it, and has no size. So the limit of bytes never parts it from its first record.
+
+The planner takes a page for a share of its partition, and would compile the query for a large one. The setting is made before
+the function runs, and ends with the statement's transaction, so it also works behind a pooler."""
 _OWNERS = """select name, bothends_broker.owner(name, claimant, false)
     from unnest($1::text[], $2::text[]) u (name, claimant)"""
 _RISKS = (
@@ -263,8 +271,20 @@ class PostgresqlLogTables:
         return self._call_if_made(_LEAPS, topic)
 
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
-        rows = self._call_if_made(_READ, topic, number, offset, max_records, _READ_BYTES)
-        return LogPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
+        return self.pages([(topic, number, offset, max_records)])[0]
+
+    def pages(self, wanted: Sequence[tuple[str, int, int, int]]) -> list[LogPage | None]:
+        topics, *numbers = zip(*wanted, strict=True)
+        rows = self._call_if_made(_READ, texts(topics), *map(_integers, numbers), _READ_BYTES // len(wanted), _READ_BYTES)
+        found: list[LogPage | None] = []
+        records: list[Any] = []
+        for row in rows:
+            if row[0] is not None:
+                records.append(row[:5])
+            else:
+                records = []
+                found.append(None if row[5] is None else LogPage._make((*row[5:], records)))
+        return found or [None] * len(wanted)
 
     def listen(self) -> bool:
         with self._connected() as connection:
