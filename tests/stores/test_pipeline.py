@@ -14,6 +14,7 @@ from bothends.errors import ConfigError
 from bothends.stores.connection import CommitRefused
 from bothends.stores.postgresql.connection import BEGIN, COMMIT, PostgresqlConnection, connect, connect_async
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
+from bothends.stores.postgresql.guard import GuardedPsycopg
 from bothends.stores.steps import Result, Sql
 
 pytestmark = pytest.mark.needs("postgresql")
@@ -33,7 +34,7 @@ async def test_a_url_that_cannot_be_read_is_refused_without_its_password() -> No
 
 @pytest.fixture
 def connection(postgresql_url: str) -> Iterator[PostgresqlConnection]:
-    found = connect(postgresql_url)
+    found = connect(postgresql_url, factory=GuardedPsycopg)
     found.execute(Sql("create temporary table note (text text)"))
     yield found
     found.close()
@@ -118,14 +119,26 @@ def test_a_lost_connection_is_no_refused_commit(connection: PostgresqlConnection
     assert not connection.usable()
 
 
-def test_the_rollback_of_a_savepoint_costs_no_batch(connection: PostgresqlConnection) -> None:
+def test_recurring_statements_are_prepared_again_after_the_rollback_of_a_savepoint(connection: PostgresqlConnection) -> None:
     """psycopg deallocates every prepared statement after a rollback, to a savepoint too."""
-    for _ in range(8):
+    prepared = []
+    for number in range(1, 17):
         connection.begin_with(Sql(NOTE, {"text": "a"}))
-        with connection.driver.transaction(force_rollback=True):
-            connection.driver.execute("insert into note values ('b')")
+        if number % 8 == 0:
+            prepared.append(connection.driver.execute("select count(*) from pg_prepared_statements").fetchone())
+            with connection.driver.transaction(force_rollback=True):
+                connection.driver.execute("insert into note values ('b')")
         connection.commit_with(Sql(DIVIDE, {"n": 1}))
-    assert notes(connection) == ["a"] * 8
+    assert notes(connection) == ["a"] * 16
+    assert prepared == [(2,), (2,)]
+
+
+def test_a_statement_whose_own_commit_fails_raises_that_error(connection: PostgresqlConnection) -> None:
+    connection.execute(Sql("create temporary table once (n int, unique (n) deferrable initially deferred)"))
+    for _ in range(8):  # also once it is prepared
+        with pytest.raises(psycopg.errors.UniqueViolation):
+            connection.execute(Sql("insert into once values (:n), (:n)", {"n": 1}))
+    assert connection.execute(Sql("select count(*) from once where n = :n", {"n": 1})).rows == [(0,)]
 
 
 def test_the_asynchronous_connection_sends_statements_with_begin_and_commit(postgresql_url: str) -> None:

@@ -281,3 +281,15 @@ def test_what_would_outlive_the_transaction_in_its_session_ends_with_it(desk: De
     assert desk.retry_keys(runner=runner) == [("1", "processed")]
     until(lambda: desk.sql("select pg_try_advisory_xact_lock(4711)") == [(True,)])
     runner.close()
+
+
+@POSTGRESQL
+def test_a_handler_may_deallocate_the_statements_that_the_worker_has_prepared(desk: Desk) -> None:
+    def handler(event: Placed, ctx: Any) -> None:
+        if event.order == "last":
+            ctx.connection.execute("do $$ begin deallocate all; end $$")  # psycopg does not notice
+
+    runner = desk.declare(handler).runner()
+    orders = [*"abcdefg", "last", "after"]
+    assert [desk.deliver(desk.record(order, order), runner=runner) for order in orders] == [["processed"]] * 9
+    runner.close()

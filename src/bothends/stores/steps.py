@@ -151,8 +151,7 @@ _NAME = re.compile(r"(?<![:\w]):([a-z_][a-z0-9_]*)")
 def numbered(statement: Sql) -> tuple[str, list[Any]]:
     """Returns a statement's text with ``$1``, ``$2`` in place of the names, and their values in this order."""
     text, names = _numbered(statement.text)
-    params = statement.params
-    return text, [params[name] for name in names]
+    return text, list(map(statement.params.__getitem__, names))
 
 
 @lru_cache(maxsize=1024)

@@ -64,9 +64,11 @@ class StartMarker:
         )
         self.written_s = None if len(deliveries) == 1 else self._config.batch_sizer.clock()
 
-    def write_ahead(self, part: Sequence[Delivery]) -> Commands[None]:
-        """Like ``write``, but the marker may also serve the transactions after this one."""
-        return self.write(part)
+    def write_ahead(self, part: Sequence[Delivery]) -> Commands[bool]:
+        """Like ``write``, but the marker may also serve the transactions after this one. Returns True if its statement has
+        also shown that a message with effects is new, and that its key does not wait."""
+        yield from self.write(part)
+        return False
 
     def delete(self) -> Commands[None]:
         if self.id is not None:
@@ -148,13 +150,23 @@ class BatchStartMarker(StartMarker):
             [d for d in marked if d.name not in self._duplicates] or marked[:1], suspect=suspect, alone=alone
         )
 
-    def write_ahead(self, part: Sequence[Delivery]) -> Commands[None]:
+    def write_ahead(self, part: Sequence[Delivery]) -> Commands[bool]:
         """Commits one marker for all messages that are left. A message with effects gets one of its own, so that other
         workers wait only for the call that has begun."""
-        if part[0].effects or self._covers(part[0]):
-            return self.write(part)
-        left = [d for d in self._batch if d.outcome is None]
-        return self.write(list(takewhile(lambda d: d.waiting is not None or not d.effects, left)))
+        head = part[0]
+        if self._covers(head):
+            return False
+        if head.waiting is not None or not head.effects:
+            left = [d for d in self._batch if d.outcome is None]
+            yield from self.write(list(takewhile(lambda d: d.waiting is not None or not d.effects, left)))
+            return False
+        yield from self.delete()
+        self._marked = [head]
+        self.written_s = None
+        self.id, may_run = yield from self._inbox.mark_start_and_check(
+            self._config.number, self._config.worker, head.name, head.queue, call=call_of([head]).encoded()
+        )
+        return may_run
 
     def is_needed_after(self, part: Sequence[Delivery]) -> bool:
         """Returns whether a message of the marker is left to run once these are done."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from functools import partial
 from itertools import repeat
 from typing import Any, ClassVar
 
@@ -163,8 +162,8 @@ class HandlerTransaction(ABC):
         self._counted_steps = set()
         late_failure = None
         try:
-            yield from self._prepare_runs(part, suspect)
-            yield from self._handle_if_confirmed(part)
+            is_checked = yield from self._prepare_runs(part, suspect)
+            yield from self._handle_if_confirmed(part, is_checked=is_checked)
             self.discarded_runs.committed()
             self.blame.note_commit(head)
             late_failure = self.calls.late_failure
@@ -218,47 +217,50 @@ class HandlerTransaction(ABC):
             runs = [delivery for delivery in part if delivery.handler is None or not delivery.handler.skips_run]
             yield from self.config.outages.note_successes(self.config, runs)
 
-    def _prepare_runs(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
-        """Decides what the transaction will call, and commits what must be known if that kills the process."""
+    def _prepare_runs(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[bool]:
+        """Decides what the transaction will call, and commits what must be known if that kills the process. Returns True if
+        that has also shown that an effects handler may run."""
         head = part[0]
+        is_checked = False
         if suspect is not None:
             yield from self._judge_suspect(head, suspect)
             head.doubtful_runs += 1  # the start marker that shows the earlier run is deleted with this one's outcome
         self.blame.fail_if_begun_elsewhere(head, is_suspect=suspect is not None)
         yield from execute_bookkeeping(skip_needless_runs(self.config, part))
         on_dead = self.calls.on_dead = head.on_dead
-        if any(may_call_user_code(delivery) for delivery in part):
+        if any(map(may_call_user_code, part)):
             if suspect is not None:
                 yield from execute_bookkeeping(self.marker.isolate_suspect(part, suspect, is_gated=self._passage is not None))
             elif self._passage is not None:
                 yield from execute_bookkeeping(self.marker.write(part))
             else:
-                yield from execute_bookkeeping(self.marker.write_ahead(part))
+                is_checked = yield from execute_bookkeeping(self.marker.write_ahead(part))
         if on_dead is not None:
             yield from execute_bookkeeping(on_dead.save_cause(0 if suspect is None else suspect.crashes))
+        return is_checked and head.resent is None  # an old copy must pass further checks
 
-    def _handle_if_confirmed(self, part: Sequence[Delivery]) -> Commands[None]:
+    def _handle_if_confirmed(self, part: Sequence[Delivery], *, is_checked: bool) -> Commands[None]:
         """Carries out the transaction, with those messages that the gates still let pass."""
         if self._passage is not None and self.marker.id is not None:
             part = yield from execute_bookkeeping(self._passage.confirm(part, self.marker.id))
         if self.config.consumer.commands:
             self._counted_steps = yield from execute_bookkeeping(count_step_runs(self.config, part))
         if part and part[0].effects and part[0].is_runnable:
-            yield from self._call_effects_handler(part[0])
+            yield from self._call_effects_handler(part[0], is_checked=is_checked)
         elif part:
             yield from self._handle_and_commit(part)
 
-    def _call_effects_handler(self, delivery: Delivery) -> Commands[None]:
-        """Runs a handler that has no transaction until ``ctx.begin()``."""
+    def _call_effects_handler(self, delivery: Delivery, *, is_checked: bool) -> Commands[None]:
+        """Runs a handler that has no transaction until ``ctx.begin()``. ``is_checked`` replaces ``_must_not_run``."""
         yield Control.FENCE
         if self._suspect is None and task_of(delivery.message) is not None:  # a suspect's marker counts its crashes
             marker_id = self.marker.id
             yield from self.marker.wait_for_running_copies(delivery)
             if self._passage is not None and self.marker.id != marker_id:
                 return  # what the gates have allowed has ended with that marker
-        check_sequence = partial(find_out_of_sequence, self.config, [delivery])
-        must_not_run = yield from execute_bookkeeping(self._must_not_run(delivery))
-        if must_not_run or (yield from execute_bookkeeping(check_sequence())):
+            is_checked = False  # a copy may have ended since that check
+        must_not_run = not is_checked and (yield from execute_bookkeeping(self._must_not_run(delivery)))
+        if must_not_run or (yield from self._is_out_of_sequence(delivery)):
             yield from self._settle_without_handler(delivery)
             return
         if (yield from execute_bookkeeping(has_missed_deadline(self.config, delivery))):
@@ -271,7 +273,7 @@ class HandlerTransaction(ABC):
         def enter(one: Delivery) -> Commands[None]:
             yield Control.FENCE
             entered.append((yield from execute_bookkeeping(self._begin_for_one_message(one))))
-            if (yield from execute_bookkeeping(check_sequence())):
+            if (yield from self._is_out_of_sequence(one)):
                 raise Superseded
 
         try:
@@ -291,6 +293,11 @@ class HandlerTransaction(ABC):
         writes = self.writes_class(rows_added=called.rows_added)
         self._record_success([delivery], writes)
         yield from self._write_and_commit([delivery], writes, entered[-1])
+
+    def _is_out_of_sequence(self, delivery: Delivery) -> Commands[bool]:
+        return delivery.sequence is not None and bool(
+            (yield from execute_bookkeeping(find_out_of_sequence(self.config, [delivery])))
+        )
 
     def _check_and_commit(self, transaction: str | None, *, last: bool) -> Commands[None]:
         """Checks that this worker may still commit, then commits. An error here cannot be attributed to one message.

@@ -6,6 +6,8 @@ import json
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+import msgspec
+
 from bothends.events import QUEUE_DELETED
 from bothends.stores.answered import note_start
 from bothends.stores.common.limits import LimitSteps
@@ -210,6 +212,14 @@ class InboxSteps(LimitSteps):
         this connection. Deletes the markers in ``replaces``. Returns the marker's number. It must survive the death of the
         process, not that of the machine. ``alone`` and ``crashes`` come back in ``open_runs``, and ``call`` in
         ``RunningSteps.begun``."""
+
+    def mark_start_and_check(
+        self, consumer: int, worker: str, name: Name, key: OrderingKey, *, call: str
+    ) -> Steps[tuple[int, bool]]:
+        """Alone. Writes the start marker of one message, like ``mark_start``. Returns its number, and True only if the message
+        is not in the inbox and its key does not wait. With False the caller asks ``known`` and ``blocked``, so only a store
+        that can answer in the marker's own statement needs to override this."""
+        return (yield from self.mark_start(consumer, worker, msgspec.json.encode([name]).decode(), call=call)), False
 
     def mark_lapses(self, run: int, lapses: int, *, alone: bool) -> Steps[bool]:
         """Alone. Changes what a suspect's start marker says: whether it runs ``alone``, and how many crashes were charged to no

@@ -14,7 +14,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from operator import call
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import parse_qsl
 
 from bothends.config import passwords
@@ -23,17 +23,17 @@ from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused, NoAnswer
 from bothends.stores.guard import Guard
 from bothends.stores.postgresql.dialect import POSTGRESQL, put_right, wrong_settings
-from bothends.stores.postgresql.encoding import codec_of, fitted, restored
+from bothends.stores.postgresql.encoding import fitted, restored
 from bothends.stores.postgresql.pooler import KEPT_FOR_CLIENTS, RESET_ALL, Bound, Pooler, is_made_up
 from bothends.stores.steps import Calls, Result, Sql, Steps, drive, drive_async, numbered
 
 try:
     import psycopg
-    from psycopg import generators, waiting
-    from psycopg.abc import AdaptContext
-    from psycopg.adapt import AdaptersMap, PyFormat, Transformer
-    from psycopg.pq import ExecStatus, Format, TransactionStatus
+    from psycopg import waiting
+    from psycopg.pq import ConnStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
+
+    from bothends.stores.postgresql.round_trips import RoundTrips, result_of
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
     _WITHOUT_WHEEL = "free-threaded Python has no psycopg-binary, so install libpq, and pip install 'psycopg[pool]<3.4'"
     raise MissingExtra(
@@ -55,7 +55,6 @@ __all__ = [
     "limited",
     "login",
     "result_of",
-    "together",
 ]
 
 CONNECT_TIMEOUT_S = 5
@@ -68,7 +67,6 @@ _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
 # Names the isolation level, since a role may have another default: each statement must see what was committed before it.
 BEGIN, COMMIT = Sql("begin isolation level read committed"), Sql("commit")
 _READ_ONLY = Sql("set transaction read only")
-_GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 _REST_S = 1.0
 """Seconds for which a rollback waits for a statement that another task still runs."""
 _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR, TransactionStatus.ACTIVE)
@@ -121,14 +119,7 @@ def _is_amid(driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> 
     return bool(pgconn.pipeline_status) or pgconn.transaction_status == TransactionStatus.ACTIVE
 
 
-def _is_busy(pgconn: Any) -> bool:
-    """Returns whether the server's answer has yet to come."""
-    if pgconn.is_busy():
-        pgconn.consume_input()
-    return bool(pgconn.is_busy())
-
-
-def _check(status: TransactionStatus) -> None:
+def _check(status: int) -> None:
     if status == TransactionStatus.INTRANS:
         return
     if status == TransactionStatus.INERROR:
@@ -138,24 +129,12 @@ def _check(status: TransactionStatus) -> None:
         )
     if status == TransactionStatus.UNKNOWN:
         raise psycopg.OperationalError("the connection was lost before COMMIT")
-    raise CommitRefused(f"no transaction to commit (connection is {status.name}): it was ended before")
+    raise CommitRefused(f"no transaction to commit (connection is {TransactionStatus(status).name}): it was ended before")
 
 
 def _check_tag(tag: str | None) -> None:
     if tag != "COMMIT":
         raise CommitRefused(f"COMMIT was answered with {tag}: nothing was committed")
-
-
-def result_of(context: AdaptContext, found: Any) -> Result:
-    """Converts a result of libpq. Raises the database's error."""
-    if found.status not in _GOOD:
-        raise psycopg.errors.error_from_result(found)
-    tag = (found.command_status or b"").decode()
-    if found.status == ExecStatus.COMMAND_OK:
-        return Result([], found.command_tuples if found.command_tuples is not None else -1, tag)
-    transformer = Transformer.from_context(context)
-    transformer.set_pgresult(found)
-    return Result(transformer.load_rows(0, found.ntuples, tuple), found.ntuples, tag)
 
 
 def as_text(value: str | int | float | bytes | None) -> bytes | None:
@@ -188,57 +167,9 @@ def limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]
         return done.value
 
 
-def together(driver: Any, statements: Sequence[Sql | Bound], codec: str | None = None) -> Generator[Any, Any, list[Any]]:
-    """Sends statements in one round trip, and returns libpq's results in order. If a statement fails, the later ones do not
-    run; the earlier ones have run. Parameters of an ``Sql`` are text, numbers, bytes or None.
-
-    This is a generator for the driver's ``wait``, which knows how to wait. No statement is prepared under a name: psycopg
-    deallocates every name after a rollback, also after one to a handler's savepoint."""
-    written: list[tuple[Any, ...]] = []
-    for statement in statements:
-        if isinstance(statement, Bound):
-            written.append(statement)
-        else:
-            text, values = numbered(fitted(statement, codec))
-            written.append((text.encode(), [as_text(value) for value in values]))
-    pgconn = driver.pgconn
-    answers: list[Any] = []
-    pgconn.enter_pipeline_mode()
-    try:
-        for arguments in written:
-            pgconn.send_query_params(*arguments)
-        pgconn.pipeline_sync()
-        yield from generators.send(pgconn)
-        meanwhile = driver.work_while_waiting if isinstance(driver, Guard) else None
-        while meanwhile is not None and _is_busy(pgconn) and meanwhile():
-            pass
-        for _ in statements:
-            answers.append((yield from generators.fetch_many(pgconn))[-1])
-        yield from generators.fetch_many(pgconn)  # the end of the pipeline
-    except psycopg.OperationalError:
-        # A server that ends the connection gives its reason first, as the answer to the statement that it did not run.
-        why = next((answer for answer in answers if answer.status not in _GOOD), None)
-        if why is None:
-            raise
-        raise psycopg.errors.error_from_result(why) from None
-    finally:
-        if pgconn.status == psycopg.pq.ConnStatus.OK:
-            pgconn.exit_pipeline_mode()
-    return answers
-
-
-class _Context(NamedTuple):
-    """Reads values with the adapters of the time when the connection was opened, whatever a handler registers later."""
-
-    adapters: AdaptersMap
-    connection: Any
-
-
 class _Base:
-    """Answers questions from the state that libpq keeps, without asking the server, and sends several statements at once.
-
-    psycopg's own pipeline mode costs more than the round trips that it saves when there are two or three statements. libpq's
-    pipeline mode, which psycopg builds on, halves the cost."""
+    """Answers questions from the state that libpq keeps, without asking the server, and decides which statements are sent
+    together."""
 
     driver: Any
     pooler: Pooler | None = None
@@ -249,14 +180,15 @@ class _Base:
 
     def __init__(self, driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> None:
         self.driver = driver
-        self._context = Transformer(_Context(AdaptersMap(driver.adapters), driver))  # kept, since it caches its loaders
-        self._codec = codec_of(driver.info.parameter_status("server_encoding") or "UTF8")
+        self._guard = driver if isinstance(driver, Guard) else None
+        self._round_trips = RoundTrips(driver)
+        self._codec = self._round_trips.codec
 
     def in_transaction(self) -> bool:
-        return self.driver.info.transaction_status in _IN_TRANSACTION
+        return self.driver.pgconn.transaction_status in _IN_TRANSACTION
 
     def usable(self) -> bool:
-        return not (self.driver.closed or self.driver.broken)
+        return bool(self.driver.pgconn.status != ConnStatus.BAD)
 
     def _setting_up(self, *, ends_with_client: bool) -> Steps[None]:
         """Runs on the new connection. Notices a pooler or a load balancer, and corrects the role's settings."""
@@ -280,23 +212,23 @@ class _Base:
         """Runs a statement of ``_setting_up``. Raises StoreUnavailable without an answer within the URL's ``connect_timeout``:
         a pooler accepts a login by itself, and then lets the first statement wait for minutes."""
         limit_s = float(self.driver.info.get_parameters().get("connect_timeout") or 0)
-        sending = self._together([statement])
+        sending = self._round_trips.send([statement])
         try:
-            results: list[Result] = yield from limited(sending, lambda silent_s: not 0 < limit_s <= silent_s)
+            result: Result = yield from limited(sending, lambda silent_s: not 0 < limit_s <= silent_s)
         except NoAnswer:
             self.driver.pgconn.finish()
             raise StoreUnavailable(
                 f"PostgreSQL cannot be used: the login was accepted, and then no answer came for {limit_s:g} s; behind a "
                 "pooler, see that the server is up and that the pool is large enough"
             ) from None
-        return results[0]
+        return result
 
     def _beginning(self) -> list[Sql | Bound]:
         return [BEGIN] if self.pooler is None else [BEGIN, *self.pooler.after_begin()]
 
     def _committing(self, checks: Sequence[Sql]) -> tuple[list[Sql], int]:
         """Returns the statements that commit, and the place of COMMIT among them. Raises CommitRefused."""
-        _check(self.driver.info.transaction_status)
+        _check(self.driver.pgconn.transaction_status)
         if self.pooler is None:
             return [*checks, COMMIT], len(checks)
         before = [*self.pooler.before_commit(left_session_state=self._has_session_state()), *checks]
@@ -306,7 +238,7 @@ class _Base:
         return "rollback" if self.pooler is None else self.pooler.rollback(left_session_state=self._has_session_state())
 
     def _has_session_state(self) -> bool:
-        return isinstance(self.driver, Guard) and self.driver.left_session_state
+        return self._guard is not None and self._guard.left_session_state
 
     def _ended(self) -> None:
         """Notes that the statements of ``_committing`` or ``_rolling_back`` have run."""
@@ -319,37 +251,35 @@ class _Base:
             return self._answer_among([*self._beginning(), _READ_ONLY], 0)
         if statement is RESET_ALL:
             return self._answer_among([statement, *pooler.after_reset()], 0)
-        status = self.driver.info.transaction_status
+        status = self.driver.pgconn.transaction_status
         is_inside = status == TransactionStatus.INTRANS
         before = pooler.time_limit() if is_inside else [*pooler.corrections, *pooler.time_limit()]
         if not before or not (is_inside or status == TransactionStatus.IDLE):
             return None
-        text, params = numbered(fitted(statement, self._codec))
-        dumper = Transformer(self.driver)
-        values = dumper.dump_sequence(params, [PyFormat.AUTO] * len(params))
-        bound = Bound(text.encode(), values, dumper.types, dumper.formats, getattr(self.driver, "results", Format.TEXT))
-        return (
-            self._answer_among([*before, bound], -1) if is_inside else self._answer_among([BEGIN, *before, bound, COMMIT], -2)
-        )
+        if is_inside:
+            return self._answer_among([*before, statement], -1)
+        return self._answer_among([BEGIN, *before, statement, COMMIT], -2)
 
     def _setup(self) -> Sequence[Bound]:
         """Returns what must follow RESET ALL on a direct connection."""
-        return self.driver.setup if isinstance(self.driver, Guard) else ()
+        return () if self._guard is None else self._guard.setup
 
     def _answer_among(self, statements: Sequence[Sql | Bound], place: int) -> Calls[Result]:
         """Returns the result of one of the statements. If they fail, a transaction that they have begun is rolled back."""
         try:
-            results: list[Result] = yield partial(self._at_once, *statements)
+            result: Result = yield partial(self._at_once, statements, place)
         except (Exception, asyncio.CancelledError):
             if statements[0] is BEGIN:
                 yield self.rollback
             raise
-        return results[place]
+        return result
 
-    def _together(self, statements: Sequence[Sql | Bound]) -> Generator[Any, Any, list[Result]]:
-        """Returns the results of ``together``. Raises the error of the first statement that has failed."""
-        answers = yield from together(self.driver, statements, self._codec)
-        return [restored(result_of(self._context, answer), self._codec) for answer in answers]
+    def _sending(self, statements: Sequence[Sql | Bound], place: int) -> Generator[Any, Any, Result]:
+        """A handler that has left something in the session may also have deallocated the prepared statements."""
+        guard = self._guard
+        prepare = self.pooler is None and guard is not None and not guard.left_session_state
+        text = only.text if len(statements) == 1 and isinstance(only := statements[0], Sql) else None
+        return self._round_trips.send(statements, place, prepare=prepare, query=text)
 
 
 class PostgresqlConnection(_Base):
@@ -368,35 +298,33 @@ class PostgresqlConnection(_Base):
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return drive(calls, call)
         if statement is RESET_ALL and (setup := self._setup()):
-            return self._at_once(statement, *setup)[0]
+            return self._at_once([statement, *setup], 0)
+        if self._round_trips.replaces_cursor(statement):
+            return self._at_once([statement])
         cursor = self._cursor
         cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = cursor.fetchall() if cursor.rownumber is not None else []
         return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    def _at_once(self, *statements: Sql | Bound) -> list[Result]:
+    def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1) -> Result:
         with self.driver.lock:
-            found: list[Result] = self.driver.wait(self._together(statements))
+            found: Result = self.driver.wait(self._sending(statements, place))
         return found
 
     def begin(self) -> None:
         if self.pooler is None:
             self._cursor.execute(BEGIN.text)
         else:
-            self._at_once(*self._beginning())
+            self._at_once(self._beginning())
 
     def begin_with(self, first: Sql, /) -> Result:
-        return self._at_once(*self._beginning(), first)[-1]
+        return self._at_once([*self._beginning(), first])
 
     def commit(self) -> None:
-        self._commit()
+        self.commit_with()
 
-    def commit_with(self, check: Sql, /) -> None:
-        self._commit(check)
-
-    def _commit(self, *checks: Sql) -> None:
-        statements, place = self._committing(checks)
-        _check_tag(self._at_once(*statements)[place].tag)
+    def commit_with(self, *checks: Sql) -> None:
+        _check_tag(self._at_once(*self._committing(checks)).tag)
         self._ended()
 
     def rollback(self) -> None:
@@ -430,35 +358,33 @@ class PostgresqlAsyncConnection(_Base):
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return await drive_async(calls, call)
         if statement is RESET_ALL and (setup := self._setup()):
-            return (await self._at_once(statement, *setup))[0]
+            return await self._at_once([statement, *setup], 0)
+        if self._round_trips.replaces_cursor(statement):
+            return await self._at_once([statement])
         cursor = self._cursor
         await cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = await cursor.fetchall() if cursor.rownumber is not None else []
         return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    async def _at_once(self, *statements: Sql | Bound) -> list[Result]:
+    async def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1) -> Result:
         async with self.driver.lock:
-            found: list[Result] = await self.driver.wait(self._together(statements))
+            found: Result = await self.driver.wait(self._sending(statements, place))
         return found
 
     async def begin(self) -> None:
         if self.pooler is None:
             await self._cursor.execute(BEGIN.text)
         else:
-            await self._at_once(*self._beginning())
+            await self._at_once(self._beginning())
 
     async def begin_with(self, first: Sql, /) -> Result:
-        return (await self._at_once(*self._beginning(), first))[-1]
+        return await self._at_once([*self._beginning(), first])
 
     async def commit(self) -> None:
-        await self._commit()
+        await self.commit_with()
 
-    async def commit_with(self, check: Sql, /) -> None:
-        await self._commit(check)
-
-    async def _commit(self, *checks: Sql) -> None:
-        statements, place = self._committing(checks)
-        _check_tag((await self._at_once(*statements))[place].tag)
+    async def commit_with(self, *checks: Sql) -> None:
+        _check_tag((await self._at_once(*self._committing(checks))).tag)
         self._ended()
 
     async def rollback(self) -> None:

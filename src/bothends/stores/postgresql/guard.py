@@ -51,7 +51,7 @@ _SETS_IN_BLOCK = re.compile(r"\b(?:set|reset|discard|temp|temporary)\b", re.I)
 """In a DO block a statement may begin anywhere, even within a string."""
 _COMMIT = re.compile(r"\s*(?:commit|end)\b", re.I)
 """The database itself refuses a handler's COMMIT only if the transaction has added an inbox row, which a retry has not."""
-_LEAVES_SESSION_STATE = re.compile(r"\bpg_(?:try_)?advisory_lock|\bprepare\s|\bwith\s+hold\b|\blisten\s", re.I)
+_LEAVES_SESSION_STATE = re.compile(r"\bpg_(?:try_)?advisory_lock|\b(?:prepare|deallocate)\s|\bwith\s+hold\b|\blisten\s", re.I)
 _OF_THE_TRANSACTION = re.compile(r"(?:^|;)\s*+(?:begin|start|commit|end|rollback|abort|set\s+transaction)\b", re.I)
 _WRITE = re.compile(r"\s*(?:insert|update|delete|merge)\b(?!.*(?:\breturning\b|;\s*\S))", re.I | re.S)
 
@@ -95,7 +95,7 @@ def _search(text: str) -> tuple[bool, bool, bool]:
     if any(word in lowered for word in ("set", "temp", "discard")):  # much faster than the patterns, for bulk inserts
         words = set(_BEGINNINGS.findall(lowered)) - {""}
         alters = bool(words - {"do"} or _SETS_WITHIN.search(text) or (words and _SETS_IN_BLOCK.search(text)))
-    if any(word in lowered for word in ("advisory_lock", "prepare", "hold", "listen")):
+    if any(word in lowered for word in ("advisory_lock", "prepare", "deallocate", "hold", "listen")):
         occupies = _LEAVES_SESSION_STATE.search(text) is not None
     return alters, occupies, _COMMIT.match(text) is not None
 

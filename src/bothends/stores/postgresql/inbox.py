@@ -11,9 +11,11 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Any
 
+import msgspec
+
 from bothends.stores import meta
 from bothends.stores.common.inbox import InboxSteps
-from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, message_values
+from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, Name, message_values
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
 from bothends.stores.postgresql.dialect import PostgresqlAdmin, booleans, byteas, put_right, texts, wrong_settings
@@ -31,6 +33,17 @@ WORKER_LIVES = f"""case when r.by_sessions then r.worker in ({LIVE_WORKERS}) els
     and a.backend_start <= r.opened) end"""
 """Whether the worker of the start marker ``r`` lives. A worker of 0.2.0 or earlier keeps the connection that wrote it."""
 _START_MARKER_GONE = "BE002"
+_MARK_START = """
+    insert into {s}.runs (consumer, worker, backend_pid, by_sessions, messages, alone, crashes, call)
+    values (:consumer, :worker, pg_backend_pid(), true, :messages, :alone, :crashes, :call)
+    returning id, set_config('synchronous_commit', 'off', true)"""
+_MARK_START_AND_CHECK = (
+    _MARK_START
+    + """, not exists (select from {s}.inbox where consumer = :consumer and id = :id and source = :source)
+    and not exists (
+        select from {s}.blocked_keys where consumer = :consumer and topic = :topic and key = :key and keyed = :keyed)"""
+)
+_DELETE_REPLACED = "with replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))"
 _GIVEN = (
     f"given as (select * from unnest({', '.join(f':{name}::{kind}[]' for name, kind in MESSAGE.items())}) with ordinality "
     f"as g ({', '.join(MESSAGE)}, number))"
@@ -98,11 +111,7 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
         call: str = "",
     ) -> Steps[int]:
         result = yield self._texts.sql(
-            """
-            with quick as materialized (select set_config('synchronous_commit', 'off', true)),
-                 replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))
-            insert into {s}.runs (consumer, worker, backend_pid, by_sessions, messages, alone, crashes, call)
-            select :consumer, :worker, pg_backend_pid(), true, :messages, :alone, :crashes, :call from quick returning id""",
+            _DELETE_REPLACED + _MARK_START if replaces else _MARK_START,
             consumer=consumer,
             worker=worker,
             messages=messages,
@@ -112,6 +121,26 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
             replaces=list(replaces),
         )
         return int(result.rows[0][0])
+
+    def mark_start_and_check(
+        self, consumer: int, worker: str, name: Name, key: OrderingKey, *, call: str
+    ) -> Steps[tuple[int, bool]]:
+        result = yield self._texts.sql(
+            _MARK_START_AND_CHECK,
+            consumer=consumer,
+            worker=worker,
+            messages=msgspec.json.encode([name]).decode(),
+            alone=False,
+            crashes=0,
+            call=call,
+            source=name[0],
+            id=name[1],
+            topic=key.topic,
+            keyed=key.keyed,
+            key=key.key,
+        )
+        [(run, _, may_run)] = result.rows
+        return run, may_run
 
     def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
         """Writes rows in the order of their key, so that two batches never wait for each other in a circle."""
@@ -165,7 +194,7 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
     def check_commit(self, run: int | None, transaction: str, *, last: bool) -> Steps[None]:
         """Lets a trigger accept the COMMIT. Fails with SQLSTATE BE001 if this is not the transaction that the worker began."""
         try:
-            yield Sql(self._check_commit, {"run": run, "last": str(last), "transaction": transaction})
+            yield Sql(self._check_commit, {"run": run, "last": last, "transaction": transaction})
         except Exception as error:
             if sqlstate_of(error) == _START_MARKER_GONE:
                 raise StartMarkerGone(f"start marker {run} is gone: another process took this worker for dead") from error

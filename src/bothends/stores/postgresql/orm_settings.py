@@ -12,8 +12,9 @@ from typing import Any
 import psycopg
 from psycopg.pq import ConnStatus, TransactionStatus
 
-from bothends.stores.postgresql.connection import BEGIN, COMMIT, result_of, together
+from bothends.stores.postgresql.connection import BEGIN, COMMIT
 from bothends.stores.postgresql.pooler import Bound, Pooler
+from bothends.stores.postgresql.round_trips import RoundTrips
 from bothends.stores.steps import Sql
 
 __all__ = ["noting", "recording"]
@@ -71,5 +72,4 @@ def _sent_by(cursor: Any) -> Bound:
 
 
 def _run(driver: Any, *statements: Sql | Bound) -> Generator[Any, Any, None]:
-    for answer in (yield from together(driver, statements)):
-        result_of(driver, answer)  # raises its error
+    yield from RoundTrips(driver).send(statements)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 
 from bothends.stores.inbox_types import HEADS_BYTES_MAX, Entry
@@ -28,6 +29,17 @@ class QueueConformance(Bench):
         assert self.state(work, consumer, "m1") == "k"
         with work.transaction():
             assert work.do(work.store.inbox.blocked(consumer, [KEY, OTHER])) == {KEY: "retrying"}
+
+    def test_the_check_with_a_start_marker_lets_only_a_new_message_pass(self, work: Work, consumer: int) -> None:
+        """Fails: a handler with effects runs for a duplicate, or overtakes a failed message of its key."""
+        inbox = work.store.inbox
+        self.park(work, consumer, message("m1"), delay_s=300)
+        for id, key in (("m1", OTHER), ("m2", KEY)):
+            marker, may_run = work.do(inbox.mark_start_and_check(consumer, "w1", ("shop", id), key, call=""))
+            assert not may_run
+            (found,) = work.do(inbox.markers(consumer, "w2"))
+            assert (found.id, json.loads(found.messages), found.alone) == (marker, [["shop", id]], False)
+            work.do(inbox.unmark_start([marker]))
 
     def test_a_key_of_bytes_and_a_message_without_key_are_two_queues(self, work: Work, consumer: int) -> None:
         """Fails: a message without a key holds up a key that looks like its id."""

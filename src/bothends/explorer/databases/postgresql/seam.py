@@ -27,6 +27,7 @@ from bothends.explorer.databases.postgresql.server_clock import SET, lent
 from bothends.explorer.world.boundaries import Crash, Fault, Kind
 from bothends.explorer.world.statements import kind_of, may_write
 from bothends.explorer.world.turns import Statement
+from bothends.stores.postgresql.round_trips import RoundTrips
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import Action
 from bothends.testing.kernel.guard import KERNEL
@@ -321,6 +322,7 @@ class Seam:
         with replacing() as put:
             replace_connect({psycopg.Connection: self._connecting, psycopg.AsyncConnection: self._connecting_async}, put)
             put(*_COMMANDS, _commands(self, BaseConnection._exec_command))
+            put(RoundTrips, "replaces_cursor", lambda *_: False)  # only a cursor's statements get the explorer's clock
             _allow_cancelling(put)
             execute = BaseCursor._execute_gen
             for owner, name in _CURSORS:

@@ -1,0 +1,152 @@
+"""Sends one or several statements to PostgreSQL in one round trip, with libpq's pipeline mode.
+
+A psycopg cursor needs three times as many Python calls for a statement, and psycopg releases the GIL for each result that it
+reads. Every release can cost a context switch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from typing import Any, NamedTuple
+
+import psycopg
+from psycopg import generators
+from psycopg._preparing import Prepare
+from psycopg.abc import AdaptContext
+from psycopg.adapt import AdaptersMap, PyFormat, Transformer
+from psycopg.pq import ConnStatus, ExecStatus, Format
+from psycopg.waiting import Wait
+
+from bothends.stores.guard import Guard
+from bothends.stores.postgresql.encoding import codec_of, fitted, restored
+from bothends.stores.postgresql.pooler import Bound
+from bothends.stores.steps import Result, Sql, numbered
+
+__all__ = ["RoundTrips", "result_of"]
+
+_GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
+_READABLE = int(Wait.R)
+
+
+class _Context(NamedTuple):
+    """Converts values with the adapters of the time when the connection was opened, whatever a handler registers later."""
+
+    adapters: AdaptersMap
+    connection: Any
+
+
+class _Query(NamedTuple):
+    """Identifies a statement in psycopg's cache of prepared statements."""
+
+    query: bytes
+    types: Sequence[int] | None
+
+
+def result_of(context: AdaptContext, found: Any) -> Result:
+    """Converts a result of libpq. Raises the database's error."""
+    if found.status not in _GOOD:
+        raise psycopg.errors.error_from_result(found)
+    tag = (found.command_status or b"").decode()
+    if found.status == ExecStatus.COMMAND_OK:
+        return Result([], found.command_tuples if found.command_tuples is not None else -1, tag)
+    transformer = Transformer.from_context(context)
+    transformer.set_pgresult(found)
+    return Result(transformer.load_rows(0, found.ntuples, tuple), found.ntuples, tag)
+
+
+class RoundTrips:
+    """Sends statements on one psycopg connection. The caller must own the connection's lock."""
+
+    def __init__(self, driver: Any) -> None:
+        self._driver = driver
+        self._guard = driver if isinstance(driver, Guard) else None
+        self._transformer = Transformer(_Context(AdaptersMap(driver.adapters), driver))  # caches dumpers and loaders
+        self._result_format = getattr(driver, "results", Format.TEXT)
+        self.codec = codec_of(driver.info.parameter_status("server_encoding") or "UTF8")
+
+    def replaces_cursor(self, statement: Sql) -> bool:
+        """Returns whether ``send`` gives a single statement the same result as a cursor, on one of a worker's connections.
+
+        A text without parameters may have several statements, or be one after which psycopg must clear its cache. A handler
+        may have opened psycopg's own pipeline, or changed the encoding."""
+        guard = self._guard
+        return (
+            guard is not None and bool(statement.params) and not (guard.changed_settings or self._driver.pgconn.pipeline_status)
+        )
+
+    def send(
+        self, statements: Sequence[Sql | Bound], place: int = -1, *, prepare: bool = False, query: str | None = None
+    ) -> Generator[Any, Any, Result]:
+        """Sends the statements, and returns the result of the one at ``place``. If a statement fails, its error is raised; the
+        later ones have not run. This is a generator for the driver's ``wait``.
+
+        With ``prepare``, recurring statements that have parameters are prepared. ``query`` is the text that the guard sees,
+        which reads a variable of this name in every generator."""
+        pgconn = self._driver.pgconn
+        requests: list[tuple[Any, Sequence[Any]]] = []
+        for statement in statements:
+            if isinstance(statement, Bound):
+                requests.append((pgconn.send_query_params, statement))
+                continue
+            text, params = numbered(statement if self.codec is None else fitted(statement, self.codec))
+            transformer = self._transformer
+            values = transformer.dump_sequence(params, [PyFormat.AUTO] * len(params))
+            encoded, types, formats = text.encode(), transformer.types, transformer.formats
+            if prepare and params and (name := (yield from self._find_prepared(_Query(encoded, types)))):
+                requests.append((pgconn.send_query_prepared, (name, values, formats, self._result_format)))
+            else:
+                requests.append((pgconn.send_query_params, (encoded, values, types, formats, self._result_format)))
+        answers = yield from self._exchange(requests)
+        result = result_of(self._transformer, answers[place])
+        return result if self.codec is None else restored(result, self.codec)
+
+    def _find_prepared(self, query: _Query) -> Generator[Any, Any, bytes]:
+        """Returns the name under which a statement is prepared, or an empty one. The names are in psycopg's own cache, because
+        psycopg deallocates all prepared statements after a rollback, also after one to a handler's savepoint."""
+        driver = self._driver
+        cache = driver._prepared
+        state, name = cache.get(query)
+        if state is not Prepare.YES:
+            yield from cache.maintain_gen(driver)  # a deallocation that is still due must not hit the new name
+        if state is Prepare.SHOULD:
+            yield from self._exchange([(driver.pgconn.send_prepare, (name, *query))])
+        if cache.maybe_add_to_cache(query, state, name) is not None:
+            cache._rotate()
+        return name  # type: ignore[no-any-return]
+
+    def _exchange(self, requests: Sequence[tuple[Any, Sequence[Any]]]) -> Generator[Any, Any, list[Any]]:
+        """Calls libpq's functions with their arguments, and returns the result of each. Raises the first error."""
+        pgconn = self._driver.pgconn
+        meanwhile = self._guard.work_while_waiting if self._guard is not None and len(requests) > 1 else None
+        answers: list[Any] = []
+        failed = None
+        if pgconn.pipeline_status:  # its results would be taken for ours
+            raise psycopg.ProgrammingError("a handler's pipeline is open on this connection: leave its block first")
+        pgconn.enter_pipeline_mode()
+        try:
+            for send, arguments in requests:
+                send(*arguments)
+            pgconn.pipeline_sync()
+            yield from generators.send(pgconn)
+            while True:
+                while pgconn.is_busy():
+                    if (meanwhile is not None and meanwhile()) or (yield _READABLE):
+                        pgconn.consume_input()
+                if (answer := pgconn.get_result()) is None:
+                    raise psycopg.OperationalError("the connection was lost before the server's answer")
+                if answer.status == ExecStatus.PIPELINE_SYNC:
+                    break
+                # Outside a transaction the commit follows the last answer, and adds one if it fails.
+                answers.append(answer)
+                if failed is None and answer.status not in _GOOD:
+                    failed = answer
+                pgconn.get_result()  # returns at once, with the None that ends each statement's results
+        except psycopg.OperationalError:
+            if failed is None:  # else the server has said why it ends the connection
+                raise
+        finally:
+            if pgconn.status == ConnStatus.OK:
+                pgconn.exit_pipeline_mode()
+        if failed is not None:
+            raise psycopg.errors.error_from_result(failed)
+        return answers
