@@ -37,6 +37,7 @@ from tests.waiting import HANG_S, until
 pytestmark = pytest.mark.usefixtures("patient")
 MINE = DatabaseId("1", "mine")
 KINDS = {"with renewed as": "renewal", log_tables._TOPICS: "look", log_tables._OWNERS: "owners", "bothends_broker.read": "read"}
+KINDS[log_tables._NEWS] = "news"
 
 
 class Process(ExitStack):
@@ -364,7 +365,7 @@ def test_behind_a_pooler_members_poll_the_ends_and_leave_nothing_in_a_session(
         topic = process.topic()
         readers = [process.reader(topic) for _ in range(3)]
         process.until(lambda: all(reader.held for reader in readers))
-        until(lambda: process.beats(6).keys() <= {"renewal", "look", "owners"})
+        until(lambda: process.beats(6).keys() - {"owners"} == {"renewal", "look", "news"})
         publish(process.broker, numbered(topic, 0, 1))
         for reader in readers:
             reader.ack(reader.read(1))

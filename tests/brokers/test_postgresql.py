@@ -314,6 +314,23 @@ def test_behind_a_pooler_the_broker_polls_and_leaves_no_listener(
         assert sql(through, "select pg_listening_channels()") == []
 
 
+def test_a_poll_for_news_names_an_append_until_it_has_ended(broker: Any, url: str, topic: str) -> None:
+    def news() -> set[tuple[str, int]]:
+        nonlocal mark
+        mark, found = tables.news_since(mark)
+        return found
+
+    mark = None
+    with closing(broker._open_tables()) as tables, psycopg.connect(url) as slow:
+        assert news() == set()
+        slow.execute("select bothends_broker.append_locked(array[%s], '{1}', '{0}', '{null}', '{late}', '{none}')", [topic])
+        broker.create_topic(other := f"{topic}.other", 1)
+        publish(broker, numbered(other, 0, 1))
+        assert [news(), news()] == [{(topic, 0), (other, 0)}, {(topic, 0)}]
+        slow.commit()
+        assert [news(), news()] == [{(topic, 0)}, set()]
+
+
 def test_another_program_cannot_remove_records_unnoticed(broker: Any, url: str, topic: str, records: Any) -> None:
     records.append(numbered(topic, 0, 5), HANG_S)
     [table], place, log = tables_of(url, topic), Partition(topic, 0), records.topic(topic).id
@@ -349,7 +366,9 @@ def test_a_server_that_does_not_answer_is_given_up(url: str, topic: str, records
             returned(lambda: records.topic(topic))
 
 
-def test_usage_on_the_schema_is_the_only_right(url: str, topic: str) -> None:
+def test_usage_on_the_schema_is_the_only_right(url: str, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
+    monkeypatch.setattr(PostgresqlLogTables, "listen", lambda _: False)  # as behind a pooler
     role = f"role_{uuid.uuid4().hex}"
     sql(url, f"create role {role} login")
     try:
@@ -359,7 +378,11 @@ def test_usage_on_the_schema_is_the_only_right(url: str, topic: str) -> None:
             assert refusal.value.reason == "denied"
             sql(url, f"grant usage on schema bothends_broker to {role}")
             assert broker.create_topic(role, 1)
-            publish(broker, numbered(role, 0, 1))
+            with closing(broker.open_records()) as records:
+                records.version()
+                assert records.read(Partition(role, 0), 0, 10, records.topic(role).id) == []
+                publish(broker, numbered(role, 0, 1))
+                returned(lambda: records.wait(0, LONG_S))
             grow_older(url, role, 9)
             publish(broker, numbered(role, 1, 2))
             assert (values(log_of(broker, role)), len(tables_of(url, role))) == ([b"1"], 1)

@@ -241,7 +241,7 @@ class DatabaseRecords:
         return found
 
     def is_watching(self) -> bool:
-        return not self._listener.has_failed
+        return self._listener.error is None
 
     def version(self) -> int:
         if self.quiet is None:

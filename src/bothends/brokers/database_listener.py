@@ -2,7 +2,7 @@
 
 A partition that was read to its end is quiet, and is not read again until a notification names it. One statement compares
 the ends of all quiet partitions, in case a notification was lost or a topic has changed. Where none can come, as behind a
-pooler, that statement is all there is, and runs more often.
+pooler, a cheap statement polls for what they would have said. If the role may not run that, the ends are compared as often.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _LOOK_ALL_S = 1.5
 """Seconds between two looks at the ends while notifications come. The members' own look at their topics comes sooner, and
 counts."""
 _POLL_MIN_S, _POLL_S = 0.01, 0.1
-"""The same without notifications: after a look that found news, and at most."""
+"""Seconds between two polls without notifications: after one that found news, and at most."""
 _TURN_S = 0.1
 """Seconds within which the thread notices that its last subscription is gone."""
 
@@ -42,10 +42,15 @@ class Listener:
         self._lock = threading.Lock()
         self._all: list[Quiet] = []
         self._runs = False
-        self._error: Exception | None = None
+        self.error: Exception | None = None
+        """That of the thread's latest look."""
         self._unusable: dict[str, str | None] = {}
         """Topics whose ends cannot be read, with their ids. Their partitions count as changed at each look."""
         self._looked_at = self._listen_at = -math.inf
+        self._mark: str | None = None
+        """Is set while ``news_since`` takes the place of notifications."""
+        self._mark_at = -math.inf
+        """When a first mark is asked for again."""
         self._pause_s = _POLL_S
         self._refused = False
 
@@ -61,13 +66,9 @@ class Listener:
         with self._lock:
             self._all.remove(quiet)
 
-    @property
-    def has_failed(self) -> bool:
-        return self._error is not None
-
     def check(self) -> None:
         """Raises the error of the thread's latest look. In an outage the thread alone tries again, for all subscriptions."""
-        if isinstance(error := self._error, PublishError):
+        if isinstance(error := self.error, PublishError):
             raise PublishError(str(error), blame=error.blame, reason=error.reason) from error
         if error is not None:
             raise copy.copy(error) from error
@@ -82,9 +83,11 @@ class Listener:
         changed = [(quiet, partition) for quiet, partition, end in before if _end_of(found, partition) != end]
         self._wake(changed)
         self._looked_at = began
-        has_news = any(partition.topic not in self._unusable for _, partition in changed)
-        self._pause_s = _POLL_MIN_S if has_news else min(2 * self._pause_s, _POLL_S)
+        self._adapt_pause(has_news=any(partition.topic not in self._unusable for _, partition in changed))
         return found
+
+    def _adapt_pause(self, *, has_news: bool) -> None:
+        self._pause_s = _POLL_MIN_S if has_news else min(2 * self._pause_s, _POLL_S)
 
     def _ends(self, user: object, names: Collection[str], watched: set[str]) -> dict[str, TopicEnds]:
         """A topic whose table is gone fails the statement, so it is left out until it is made anew."""
@@ -122,46 +125,73 @@ class Listener:
     def _run(self) -> None:
         tables = self._open_tables()
         while True:
-            self._looked_at = self._listen_at = -math.inf
+            self._mark = None
+            self._looked_at = self._listen_at = self._mark_at = -math.inf
             while self._all:
                 try:
                     self._turn(tables)
                 except Exception as error:
                     tables.close()  # its place at the server may be the one that a reader lacks
-                    self._error, self._looked_at, self._listen_at = error, -math.inf, -math.inf
+                    self.error, self._looked_at, self._listen_at = error, -math.inf, -math.inf
                     self._wake_all()
                     time.sleep(_POLL_S)
             tables.close()
             self._readers.release(self)
             with self._lock:
                 if not self._all:  # else one has come meanwhile
-                    self._runs, self._error = False, None
+                    self._runs, self.error = False, None
                     return
 
     def _turn(self, tables: LogTables) -> None:
-        if self._error is not None or time.monotonic() >= self._look_at(tables):
+        if self.error is not None or time.monotonic() >= self._look_at(tables):
             self.look(self)
-            self._error = None
+            self.error = None
         if not tables.listens and time.monotonic() >= self._listen_at:
             self._listen(tables)
         self._readers.close_surplus()
-        wait_s = max(0.0, min(_TURN_S, self._look_at(tables) - time.monotonic()))
         if not tables.listens:
+            self._poll()
+            wait_s = self._pause_s if self._mark else min(_TURN_S, self._look_at(tables) - time.monotonic())
             time.sleep(max(wait_s, _POLL_MIN_S))
             return
+        self._mark = None
         try:
-            heard = {Partition(*one) for one in tables.news(wait_s)}
+            self._pass_on(tables.news(max(0.0, min(_TURN_S, self._look_at(tables) - time.monotonic()))))
         except PublishError as error:
             _log.debug("broker_listener_lost", error=error)
             self._looked_at, self._listen_at = -math.inf, time.monotonic() + _POLL_S
+
+    def _poll(self) -> None:
+        """Asks for the news that notifications would have brought. After an error the next look reports what is wrong."""
+        mark, self._mark = self._mark, None
+        if mark is None and time.monotonic() < self._mark_at:
             return
-        if heard:
-            with self._lock:
-                changed = [(quiet, partition) for quiet in self._all for partition in heard.intersection(quiet.ends)]
-            self._wake(changed)
+        try:
+            with self._readers.lent(self) as tables:
+                found = tables.news_since(mark)
+        except PublishError as error:
+            _log.debug("broker_listener_lost", error=error)
+            found = None
+        if found is None:
+            self._mark_at = time.monotonic() + ASK_AGAIN_S
+        elif mark is None:
+            self._mark = found[0]
+            self._wake_all()  # nobody has heard what was appended before
+        else:
+            self._mark = found[0]
+            self._adapt_pause(has_news=self._pass_on(found[1]))
+
+    def _pass_on(self, news: Collection[tuple[str, int]]) -> bool:
+        """Returns whether the news concern a subscription."""
+        if not (heard := {Partition(*one) for one in news}):
+            return False
+        with self._lock:
+            changed = [(quiet, partition) for quiet in self._all for partition in heard.intersection(quiet.ends)]
+        self._wake(changed)
+        return bool(changed)
 
     def _look_at(self, tables: LogTables) -> float:
-        return self._looked_at + (_LOOK_ALL_S if tables.listens else self._pause_s)
+        return self._looked_at + (_LOOK_ALL_S if tables.listens or self._mark else self._pause_s)
 
     def _listen(self, tables: LogTables) -> None:
         try:

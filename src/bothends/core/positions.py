@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping
-from operator import lt
+from operator import attrgetter, lt
 from typing import Generic, TypeVar
 
 __all__ = ["UNSETTLED_MAX", "OffsetTracker", "PartitionOffsets"]
 
 P = TypeVar("P", bound=Hashable)
+_IN_FLIGHT, _NEXT = attrgetter("_in_flight"), attrgetter("next")
 
 UNSETTLED_MAX = 100_000
 """Most records that one member of a consumer group may have in flight, over all its partitions."""
@@ -100,7 +101,7 @@ class OffsetTracker(Generic[P]):
     @property
     def room(self) -> int:
         """How many more records may be handed out now; never negative."""
-        return max(0, self._unsettled_max - sum([len(run._in_flight) for run in self._runs.values()]))
+        return max(0, self._unsettled_max - sum(map(len, map(_IN_FLIGHT, self._runs.values()))))
 
     def begin(self, partition: P, position: int) -> None:
         """Begins to track a partition that was assigned to this member. Forgets what is left of an earlier assignment."""
@@ -130,7 +131,7 @@ class OffsetTracker(Generic[P]):
 
     def nexts(self) -> dict[P, int]:
         """Returns ``next`` of each partition."""
-        return {partition: run.next for partition, run in self._runs.items()}
+        return dict(zip(self._runs, map(_NEXT, self._runs.values()), strict=True))
 
     def to_store(self) -> dict[P, int]:
         """Returns the positions that are not stored."""

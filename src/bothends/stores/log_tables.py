@@ -123,6 +123,11 @@ class LogTables(Protocol):
         """Returns the partitions that were appended to since the last call. Waits up to ``timeout_s`` for one. Only while
         it ``listens``, which ends with an error."""
 
+    def news_since(self, mark: str | None) -> tuple[str, set[tuple[str, int]]] | None:
+        """Takes the place of ``news`` where no notification can come, and costs the server far less than ``topics``. Returns a
+        new mark, and the partitions that may have been appended to since the call that returned ``mark``. Without ``mark`` it
+        returns no partitions, or None if this role may not ask or the tables do not exist."""
+
     def trim(self, topic: str, number: int, before: int) -> None: ...
 
     def expire(self) -> bool:

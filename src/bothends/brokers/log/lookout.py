@@ -34,13 +34,15 @@ class Lookout:
         self._own: Records | None = None
         self._seen: set[Seat] = set()
         """The seats of the latest round."""
+        self._topics: dict[str, Topic | Exception] = {}
+        """What the broker has said of their topics in that round."""
         self._looked_at = -math.inf
         self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
 
     def due_at(self, seats: Collection[Seat]) -> float:
-        if any(seat not in self._seen or (seat.to_begin and seat.logs is not None) for seat in seats):
+        if [seat for seat in seats if seat not in self._seen or (seat.to_begin and seat.logs is not None)]:
             return -math.inf
-        return self._looked_at + (LOOK_AGAIN_S if any(seat.logs is None for seat in seats) else groups.GroupsInRows.beat_s)
+        return self._looked_at + (LOOK_AGAIN_S if None in [seat.logs for seat in seats] else groups.GroupsInRows.beat_s)
 
     def round(self, seats: Sequence[Seat]) -> None:
         self._seen, self._looked_at = set(seats), time.monotonic()
@@ -55,7 +57,7 @@ class Lookout:
 
     def _look(self, records: Records, seats: Sequence[Seat]) -> None:
         try:
-            topics = _topics(records, list(dict.fromkeys(name for seat in seats for name in seat.member.topics)))
+            topics = _topics(records, list(dict.fromkeys([name for seat in seats for name in seat.member.topics])))
         except PublishError as error:
             for seat in seats:
                 self._failed(seat, error)
@@ -63,6 +65,10 @@ class Lookout:
         if time.monotonic() >= self._owners_at:
             self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
             _check_owners(records, seats)
+        if records is self._own:
+            if topics == self._topics:  # only seats with a question of their own need an answer
+                seats = [seat for seat in seats if seat.logs is None or seat.to_begin or not seat.is_owner]
+            self._topics = topics
         firsts: dict[tuple[TopicLog, object], dict[int, int]] = {}
         for seat in seats:
             try:

@@ -49,12 +49,14 @@ class Memberships:
     """Runs its two threads while it has members. ``open_records`` opens the broker, unless each seat has its own records."""
 
     def __init__(self, store: Store, open_records: Callable[[], Records] | None = None) -> None:
-        self.changed = threading.Condition()
+        self.changed = threading.Condition(lock := threading.RLock())
+        self._to_look = threading.Condition(lock)
+        """Wakes the thread of the topics, which most changes do not concern."""
         self.connection = GroupsConnection(store)
         self._seats: list[Seat] = []
         self._threads: dict[str, threading.Thread] = {}
         self._work: dict[str, Callable[[], _Rounds]] = {
-            "bothends-groups": lambda: _Heartbeats(self.changed, self.connection),
+            "bothends-groups": lambda: _Heartbeats(self._to_look, self.connection),
             "bothends-topics": lambda: lookout.Lookout(self.changed, open_records, store.url),
         }
 
@@ -75,12 +77,14 @@ class Memberships:
                 thread.start()
                 self._threads[name] = thread
             self.changed.notify_all()
+            self._to_look.notify()
 
     def remove(self, seat: Seat) -> None:
         """The last member waits a moment for the threads to close their connections."""
         with self.changed:
             self._seats = [other for other in self._seats if other is not seat]
             self.changed.notify_all()
+            self._to_look.notify()
             self.changed.wait_for(lambda: self._seated() or not self._threads, _CLOSE_S)
 
     def close(self) -> None:
@@ -112,9 +116,10 @@ class Memberships:
             rounds.close()
 
     def _when_due(self, rounds: _Rounds) -> list[Seat]:
-        with self.changed:
+        woken = self._to_look if isinstance(rounds, lookout.Lookout) else self.changed
+        with woken:
             while (seats := self._seated()) and (left_s := rounds.due_at(seats) - time.monotonic()) > 0:
-                self.changed.wait(left_s)
+                woken.wait(left_s)
             return seats
 
 
@@ -125,47 +130,57 @@ class _Heartbeats:
     records whose effects are gone. So its epochs are shifted whenever the server has changed. That voids its claims, and it
     begins again at the stored positions. A member with ``at_most_once`` goes on where it was."""
 
-    def __init__(self, changed: threading.Condition, connection: GroupsConnection) -> None:
-        self._changed, self._connection, self._run = changed, connection, connection.run
+    def __init__(self, to_look: threading.Condition, connection: GroupsConnection) -> None:
+        """``to_look`` wakes the thread of the topics. Its lock is the one that guards the seats."""
+        self._to_look, self._connection, self._run = to_look, connection, connection.run
         self._rows, self._url = connection.store.groups.impatient(), connection.store.url
         self._renewed_at = time.monotonic()
         self._resume_at = -math.inf
         """After the connection was lost, all members pause, so that thirty do not try thirty times as often."""
 
     def due_at(self, seats: Collection[Seat]) -> float:
-        turns = [seat.again_at for seat in seats if self._has_work(seat)]
+        turns = [seat.again_at for seat in self._with_work(seats)]
         return max(self._resume_at, min([self._renew_at(seats), *turns]))
 
     def _renew_at(self, seats: Collection[Seat]) -> float:
-        wanting = any(seat.answer.wanting and self._is_steady(seat) for seat in seats)
+        wanting = self._steady([seat for seat in seats if seat.answer.wanting])
         return self._renewed_at + (lookout.LOOK_AGAIN_S if wanting else groups.GroupsInRows.beat_s)
 
+    # These three filter lists, so that a round makes no call for a seat that has nothing to do.
+
     @staticmethod
-    def _is_steady(seat: Seat) -> bool:
-        return seat.joined and seat.logs is not None and seat.failing_since is None and not seat.ended
+    def _steady(seats: Collection[Seat]) -> list[Seat]:
+        return [
+            seat for seat in seats if seat.joined and seat.logs is not None and seat.failing_since is None and not seat.ended
+        ]
 
-    def _has_work(self, seat: Seat) -> bool:
-        return not seat.ended and bool(seat.to_store or seat.to_give_up or seat.leaving or self._must_decide(seat))
+    def _with_work(self, seats: Collection[Seat]) -> list[Seat]:
+        undecided = self._undecided(seats)
+        return [
+            seat for seat in seats if not seat.ended and (seat.to_store or seat.to_give_up or seat.leaving or seat in undecided)
+        ]
 
-    def _must_decide(self, seat: Seat) -> bool:
-        before = seat.decided_from
-        return seat.logs is not None and (
-            before is None or before[1:] != (seat.logs, self._connection.failovers) or bool(seat.firsts)
-        )
+    def _undecided(self, seats: Collection[Seat]) -> set[Seat]:
+        failovers = self._connection.failovers
+        return {
+            seat
+            for seat in seats
+            if seat.logs is not None and (seat.firsts or (seat.decided_from or ())[1:] != (seat.logs, failovers))
+        }
 
     def round(self, seats: Sequence[Seat]) -> None:
         self._serve_all(seats)
-        for seat in sorted(filter(self._has_work, seats), key=lambda seat: seat.again_at):
-            if time.monotonic() >= max(self._resume_at, seat.again_at) and self._has_work(seat):
+        for seat in sorted(self._with_work(seats), key=lambda seat: seat.again_at):
+            if time.monotonic() >= max(self._resume_at, seat.again_at) and self._with_work([seat]):
                 self._try([seat], self._take_turn)
                 self._serve_all(seats)
 
     def _serve_all(self, seats: Sequence[Seat]) -> None:
         if time.monotonic() >= max(self._resume_at, self._renew_at(seats)):
             self._renewed_at = time.monotonic()
-            self._try(list(filter(self._is_steady, seats)), self._renew)
+            self._try(self._steady(seats), self._renew)
         if time.monotonic() >= self._resume_at:
-            self._try([seat for seat in seats if seat.to_store and self._is_steady(seat)], self._store)
+            self._try(self._steady([seat for seat in seats if seat.to_store]), self._store)
 
     def _try(self, seats: Sequence[Seat], work: Callable[[Sequence[Seat]], None]) -> None:
         began = time.monotonic()
@@ -224,7 +239,7 @@ class _Heartbeats:
     def _take_turn(self, seats: Sequence[Seat]) -> None:
         [seat] = seats
         member = seat.member
-        with self._changed:  # positions are noted before their partitions are given up, and must be stored before
+        with self._to_look:  # positions are noted before their partitions are given up, and must be stored before
             has_positions, to_give_up, leaving = bool(seat.to_store), seat.to_give_up, seat.leaving
         if has_positions:
             self._store(seats)
@@ -233,7 +248,7 @@ class _Heartbeats:
         if leaving:
             self._run(self._rows.leave(member.group, member.token))
             seat.end(None)
-        elif (logs := seat.logs) is not None and self._must_decide(seat):
+        elif (logs := seat.logs) is not None and self._undecided(seats):
             self._decide(seat, logs)
         seat.failing_since = None
         outages.back(self._url, f"{member.group} groups")
@@ -241,7 +256,7 @@ class _Heartbeats:
     def _give_up(self, seat: Seat, partitions: set[Partition]) -> None:
         given = [(seat.log_of[topic], number) for topic, number in sorted(partitions) if topic in seat.log_of]
         self._run(self._rows.give_up(seat.member.group, seat.member.token, given))
-        with self._changed:
+        with self._to_look:
             seat.to_give_up, seat.decided_from = seat.to_give_up - partitions, None
 
     def _decide(self, seat: Seat, logs: list[TopicLog]) -> None:
@@ -265,10 +280,10 @@ class _Heartbeats:
         }
         seat.log_of |= {topic: log for topic, log, _ in logs}
         seat.answered(assignment_of(member, logs, share, shift), began)
-        with self._changed:
+        with self._to_look:
             seat.decided_from, seat.firsts, seat.to_begin = (share.digest, logs, failovers), {}, to_begin
             if to_begin:
-                self._changed.notify_all()
+                self._to_look.notify()
         if firsts.keys() & to_begin.keys():  # the broker has named too few offsets
             seat.again_at = time.monotonic() + lookout.LOOK_AGAIN_S
 

@@ -20,7 +20,7 @@ from bothends.brokers.time_limit import time_left
 from bothends.errors import StoreUnavailable
 from bothends.stores.groups import Digest, TopicLog
 
-__all__ = ["Seat", "store_together"]
+__all__ = ["Seat"]
 
 _STORED_S = 1.0
 """Seconds that a poll waits at most until a position is stored, for consumers that must never handle a message twice."""
@@ -108,6 +108,13 @@ class Seat:
                 raise StoreUnavailable(f"group {group!r}: its positions are not stored yet")
             return set(claims) & self._stored if self._all_stored else set()  # else ``_stored`` is about earlier positions
 
+    def store_later(self, claims: dict[Partition, Claim]) -> threading.Condition:
+        """Does what ``store`` does without ``at_most_once``, but wakes no thread. The positions are stored with those of all
+        other seats when the returned condition is notified, or at the next heartbeat."""
+        with self._changed:
+            self.to_store = self.to_store | claims
+        return self._changed
+
     def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
         with self._changed:
             self.to_give_up = self.to_give_up.union(partitions)
@@ -156,16 +163,6 @@ class Seat:
         with self._changed:
             self._error, self.ended = self._error or error, True
             self._changed.notify_all()
-
-
-def store_together(due: Sequence[tuple[Seat, dict[Partition, Claim]]]) -> None:
-    """Does what ``store`` does for seats without ``at_most_once``. The seats of one database share one statement."""
-    for changed in {seat._changed for seat, _ in due}:
-        with changed:
-            for seat, claims in due:
-                if seat._changed is changed:
-                    seat.to_store = seat.to_store | claims
-            changed.notify_all()
 
 
 def _without_positions(answer: Assignment) -> Assignment:

@@ -6,13 +6,15 @@ It handles only the ordinary case. A subscription that meets an error, or whose 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import math
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.log.quiet import Quiet
-from bothends.brokers.log.seat import store_together
 from bothends.brokers.time_limit import poll_limit
 from bothends.message import Record
 
@@ -25,6 +27,8 @@ _RECORDS_MAX = 2_000
 """Records that one request asks for. Partitions without a known backlog share half of them, and backlogs get the rest."""
 _PLACES_MAX = 200
 """Places of either kind that one request reads."""
+_STORE_APART_S = 0.4
+"""Seconds between two requests to store positions. It is a little less than the time between two polls of an idle worker."""
 
 Place = tuple[Partition, int, str]
 """A partition, the offset from which it is read, and the id that its topic must have."""
@@ -60,6 +64,10 @@ class SharedPoller:
 
     def __init__(self) -> None:
         self._turn = 0
+        self._to_notify: set[threading.Condition] = set()
+        """The conditions of the threads that have positions to store, and were not told yet."""
+        self._notified_at = -math.inf
+        self._lock = threading.Lock()
 
     def watch(self, subscription: LogSubscription, on_news: Callable[[], None] | None) -> None:
         """Calls ``on_news`` whenever a partition that is not paused may have records, and at once if one may have now. Any
@@ -67,12 +75,14 @@ class SharedPoller:
         subscription.watch(on_news)
 
     def poll(self, rooms: Mapping[LogSubscription, int]) -> dict[LogSubscription, list[Record]]:
-        """Returns at most so many records for each subscription, and has their acknowledged positions stored. A subscription
-        with records left, even for lack of room, gets a call of its ``on_news``. Raises nothing, and calls neither ``assigned``
-        nor ``revoked``. Subscriptions may get the same ``Record`` objects."""
+        """Returns at most so many records for each subscription, and has their acknowledged positions stored. Subscriptions
+        may get the same ``Record`` objects. Raises nothing, and calls neither ``assigned`` nor ``revoked``.
+
+        A subscription with records left gets a call of its ``on_news``, unless its room is 0: that call would make the caller
+        spin. The caller must poll such a subscription again when it has room."""
         found: dict[LogSubscription, list[Record]] = {subscription: [] for subscription in rooms}
         ready = [subscription for subscription in sorted(rooms, key=attrgetter("served_in")) if subscription.poller()]
-        store_together([due for subscription in ready if (due := subscription.take_due_positions())])
+        self._store(ready)
         recent: dict[Place, int] = {}
         backlogs: dict[Place, int] = {}
         plans = [subscription.plan_read(rooms[subscription], recent, backlogs) for subscription in ready]
@@ -85,6 +95,18 @@ class SharedPoller:
             if plan and (records := subscription.take_pages(plan, pages)):
                 found[subscription], subscription.served_in = records, self._turn
         return found
+
+    def _store(self, subscriptions: Sequence[LogSubscription]) -> None:
+        """However often the caller acknowledges, the positions of all subscriptions are stored together."""
+        due = {changed for subscription in subscriptions if (changed := subscription.store_later())}
+        with self._lock:
+            self._to_notify |= due
+            if not self._to_notify or (now := time.monotonic()) < self._notified_at + _STORE_APART_S:
+                return
+            due, self._to_notify, self._notified_at = self._to_notify, set(), now
+        for changed in due:
+            with changed:
+                changed.notify_all()
 
 
 def _within_limits(recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
@@ -116,6 +117,8 @@ class LogSubscription(OffsetSubscription):
         self._joined = False
         self._seat = groups if isinstance(groups, Seat) else None
         self._shared = records if isinstance(records, ReadsTogether) and self._seat and not at_most_once else None
+        self._quiet: Quiet | None = None
+        """Is known from the first poll on, if there can be a poller."""
         self._is_sound = False
         """Whether the latest poll has ended without an error, and has left room for more unsettled records."""
         self._failed: set[Partition] = set()
@@ -162,7 +165,8 @@ class LogSubscription(OffsetSubscription):
                 self._beat_if_due()
                 self._store_if_due()
                 records = self._read(min(max_records, self._offsets.room))
-                self._is_sound = self._offsets.room > 0
+                if self._shared is not None:
+                    self._quiet, self._is_sound = self._shared.quiet, self._offsets.room > 0
                 if self._unreadable:
                     outages.lost(self._url, self._group, next(iter(self._unreadable.values())))
                 else:
@@ -236,32 +240,28 @@ class LogSubscription(OffsetSubscription):
         """Returns what can poll this subscription together with others, on one thread. Returns None while its next poll needs
         a thread of its own, because it may wait, raise an error, or call ``assigned`` or ``revoked``. Never waits."""
         shared, seat = self._shared, self._seat
-        if shared is None or seat is None or not self._is_sound or self._failed or self._doubted:
+        if shared is None or seat is None or seat.answered_at is None or not self._is_sound or self._failed or self._doubted:
             return None
         return shared.poller if shared.is_watching() and not seat.has_news(self._assignment) else None
 
-    @property
-    def _quiet(self) -> Quiet | None:
-        return None if self._shared is None else self._shared.quiet
-
     def watch(self, on_news: Callable[[], None] | None) -> None:
-        """This method and the next four are for the poller."""
+        """Implements ``SharedPoller.watch``. Only the poller calls this method and the next four."""
         if (quiet := self._quiet) is not None:
             quiet.on_news = on_news
             if on_news is not None and self._unread(quiet):
                 on_news()
 
-    def take_due_positions(self) -> tuple[Seat, dict[Partition, Claim]] | None:
-        """Returns the positions that the caller must have stored, if there are any."""
-        if not (positions := self._offsets.to_store()):
+    def store_later(self) -> threading.Condition | None:
+        """Passes the due positions to ``Seat.store_later``, if there are any, and returns its result."""
+        if self._seat is None or not (positions := self._offsets.to_store()):
             return None
         self._offsets.stored(positions)
-        return cast(Seat, self._seat), self._at(positions)
+        return self._seat.store_later(self._at(positions))
 
     def plan_read(self, room: int, recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]:
         """Returns how many records to read from each place that may have some, which is 0 once ``room`` is used up. Also adds
         these numbers to ``backlogs`` if the partition is known to have records, and otherwise to ``recent``."""
-        if (quiet := self._quiet) is None or not (unread := self._unread(quiet)):
+        if room <= 0 or (quiet := self._quiet) is None or not (unread := self._unread(quiet)):
             return {}
         self._caught_up_at = None
         if (free := self._offsets.room) == 0:
@@ -409,7 +409,7 @@ class LogSubscription(OffsetSubscription):
             self._offsets.stored(positions)
 
     def _at(self, positions: dict[Partition, int]) -> dict[Partition, Claim]:
-        return {partition: self._claims[partition]._replace(position=offset) for partition, offset in positions.items()}
+        return {partition: Claim(*self._claims[partition][:2], offset) for partition, offset in positions.items()}
 
     def rewind(self, position: RecordPosition) -> None:
         self._caught_up_at = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.resources import files
 from typing import Any
@@ -64,17 +64,26 @@ _LEAPS = f"""with recursive walk (number, follows, starts, stops, high) as (
 _TOPICS = """select name, t.*, array(select high from bothends_broker.ends(name) where name = any($2::text[]))
     from unnest($1::text[]) name, lateral (select * from bothends_broker.topic(name) limit 1) t"""
 """The planner expects 1,000 rows of a function. Without the limits, it would compile this and ``_LEAPS`` each time (JIT)."""
-_READ = """select "offset", at_ms, key, value, headers, log, low, high, follows, starts, stops from (
+_READ = "select * from bothends_broker.read(case set_config('jit', 'off', true) when 'off' then $1 end, $2, $3, $4, $5)"
+"""The planner takes a page for a share of its partition, and would compile the query for a large one. The setting is made
+before the function runs, and ends with the statement's transaction, so it also works behind a pooler."""
+_READ_MANY = """select "offset", at_ms, key, value, headers, log, low, high, follows, starts, stops from (
         select r.*, sum(coalesce(length(key), 0) + coalesce(length(value), 0) + length(headers))
             over (rows between unbounded preceding and 1 preceding) as before
         from unnest($1::text[], $2::int[], $3::bigint[], $4::int[]) u (name, part, wanted, most)
         left join bothends_broker.read(
             case set_config('jit', 'off', true) when 'off' then name end, part, wanted, most, $5) r on true) pages
     where coalesce(before, 0) < $6"""
-"""Each page begins with a row that describes it, and has no size. So the limit of bytes never parts it from its first record.
-
-The planner takes a page for a share of its partition, and would compile the query for a large one. The setting is made before
-the function runs, and ends with the statement's transaction, so it also works behind a pooler."""
+"""Each page has at least one record, however large, so their sum needs a limit of its own. A page begins with a row that
+describes it and has no size, so this limit never separates that row from the first record."""
+_FIRST_MARK = """select pg_current_snapshot()::text, '{}'::text[]
+    where has_table_privilege(to_regclass('bothends_broker.partitions'), 'select')
+    and has_table_privilege(to_regclass('bothends_broker.topics'), 'select')"""
+_NEWS = """select pg_current_snapshot()::text, array(
+    select concat(number, ' ', (select name from bothends_broker.topics where id = topic)) from bothends_broker.partitions
+    where age(xmax) between 0 and age($1::xid) or xmax = any($2::xid[]))"""
+"""An append locks the rows of its partitions, which leaves its transaction's id in their ``xmax``. This finds the rows whose
+last lock was taken by a transaction that had not ended for the previous snapshot: it began later, or was still running."""
 _OWNERS = """select name, bothends_broker.owner(name, claimant, false)
     from unnest($1::text[], $2::text[]) u (name, claimant)"""
 _RISKS = (
@@ -108,6 +117,11 @@ def _script(name: str) -> str:
 
 def _integers(values: Sequence[int]) -> str:
     return "{" + ",".join(map(str, values)) + "}"
+
+
+def _partitions(payloads: Iterable[str]) -> set[tuple[str, int]]:
+    parts = [payload.partition(" ") for payload in payloads]
+    return {(topic, int(number)) for number, _, topic in parts if number.isdecimal()}
 
 
 class PostgresqlLogTables:
@@ -271,11 +285,14 @@ class PostgresqlLogTables:
         return self._call_if_made(_LEAPS, topic)
 
     def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
-        return self.pages([(topic, number, offset, max_records)])[0]
+        rows = self._call_if_made(_READ, topic, number, offset, max_records, _READ_BYTES)
+        return LogPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
 
     def pages(self, wanted: Sequence[tuple[str, int, int, int]]) -> list[LogPage | None]:
+        if len(wanted) == 1:  # that statement costs the server a tenth less, and a fifth less for a full page
+            return [self.read(*wanted[0])]
         topics, *numbers = zip(*wanted, strict=True)
-        rows = self._call_if_made(_READ, texts(topics), *map(_integers, numbers), _READ_BYTES // len(wanted), _READ_BYTES)
+        rows = self._call_if_made(_READ_MANY, texts(topics), *map(_integers, numbers), _READ_BYTES // len(wanted), _READ_BYTES)
         found: list[LogPage | None] = []
         records: list[Any] = []
         for row in rows:
@@ -296,8 +313,15 @@ class PostgresqlLogTables:
 
     def news(self, timeout_s: float) -> set[tuple[str, int]]:
         with self._connected() as connection:
-            heard = [payload.partition(" ") for payload in connection.notifications(timeout_s)]
-        return {(topic, int(number)) for number, _, topic in heard if number.isdecimal()}
+            return _partitions(connection.notifications(timeout_s))
+
+    def news_since(self, mark: str | None) -> tuple[str, set[tuple[str, int]]] | None:
+        if mark is None:
+            rows = self._call_if_made(_FIRST_MARK)
+        else:  # a snapshot is written as oldest:next:running, with ids of 64 bits
+            _, following, *running = [int(one) % 2**32 for one in mark.replace(":", ",").split(",") if one]
+            rows = self._call(_NEWS, following, _integers(running))
+        return (rows[0][0], _partitions(rows[0][1])) if rows else None
 
     def trim(self, topic: str, number: int, before: int) -> None:
         self._call_if_made("select from bothends_broker.trim_partition($1, $2, $3)", topic, number, before)
