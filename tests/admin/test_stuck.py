@@ -39,6 +39,7 @@ from bothends.testing.clock import earlier
 from bothends.wiring import status_hooks
 from bothends.worker import Worker
 from bothends.worker.in_flight import InFlight
+from bothends.worker.maintenance import Maintenance
 from bothends.worker.stall_detector import StallDetector
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
@@ -334,14 +335,14 @@ def site(
 
 
 def _watch(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Counts the reports of workers, and gives them the site's clock unless time is simulated."""
-    report = StallDetector.store_current_trouble
+    """Counts the rounds in which workers may report, and gives them the site's clock unless time is simulated."""
+    do_round = Maintenance.do_round
 
-    def counted(troubles: StallDetector) -> Any:
-        yield from report(troubles)
+    def counted(maintenance: Maintenance, connection: Any) -> None:
+        do_round(maintenance, connection)
         site.reports += 1
 
-    monkeypatch.setattr(StallDetector, "store_current_trouble", counted)
+    monkeypatch.setattr(Maintenance, "do_round", counted)
     if Stage.current is None:
         clock = SimpleNamespace(monotonic=lambda: site.passed_s, time=lambda: time.time() + site.passed_s)
         for module in ("worker.stall_detector", "telemetry.outages", "admin.lag", "admin.outbox_numbers"):

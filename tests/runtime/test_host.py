@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
 import traceback
@@ -34,6 +35,7 @@ from bothends.verification import verifier
 from bothends.verification.verifier import Verifier
 from bothends.worker import Worker, host_connections
 from bothends.worker.host import Host
+from bothends.worker.maintenance import Maintenance
 from bothends.worker.suspect_isolation import SuspectIsolation
 from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
 from tests.waiting import HANG_S, until
@@ -46,6 +48,7 @@ from tests.worker.conftest import (
 )
 from tests.worker.simulated import Stage, staged
 from tests.worker.test_host import broker, desk  # noqa: F401
+from tests.worker.working import publish
 
 STATEMENTS_MAX = 270
 """In an idle minute."""
@@ -137,6 +140,36 @@ def test_an_idle_process_costs_the_same_however_many_consumers_it_has(
         assert store.most == 2
         alive = "select count(*) from bothends.consumers where service = :name and seen_at > now() - interval '15 s'"
         assert desk.sql(alive, name=desk.service.name) == [(consumers + jobs,)]
+
+
+def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
+    desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls, perform = list[int](), Maintenance._perform_due_duties
+
+    def counted(maintenance: Maintenance, now: float) -> None:
+        events = Counter[tuple[str, str]]()
+        sys.setprofile(lambda frame, event, _: events.update([(event, frame.f_globals["__name__"].split(".")[0])]))
+        try:
+            perform(maintenance, now)
+        finally:
+            sys.setprofile(None)
+        calls.append(events["call", "bothends"])
+
+    monkeypatch.setattr("bothends.worker.database_clock.DatabaseClock.now_s", lambda _: 1e9)  # so that no new hour begins
+    monkeypatch.setattr("bothends.worker.maintenance._HOURLY_COUNTS_S", 2.0)
+    with simulated_process(desk, broker, 2) as store:
+        for number in range(4):
+            if number == 2:  # the start is over
+                store.statements.clear()
+                monkeypatch.setattr(Maintenance, "_perform_due_duties", counted)
+            publish(broker, desk, [(str(number), "a")])
+            time.sleep(6.0)
+        assert not [text for text in store.statements if text.startswith("insert into") and "sessions" not in text]
+    assert len(calls) <= 2 * 13, "one round a second for each consumer"
+    assert max(calls) <= 55
+    handled = "select sum(handled) from bothends.consumer_hours h join bothends.consumers c on c.id = h.consumer"
+    assert desk.sql(f"{handled} where service = :name group by c.id", name=desk.service.name) == [(4,), (4,)]
 
 
 def test_the_manifests_of_a_quiet_topic_cost_the_same_however_many_consumers_a_process_has(desk: Desk, broker: Broker) -> None:

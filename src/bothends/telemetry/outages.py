@@ -88,15 +88,11 @@ def lasting(users: Collection[str], least_s: float) -> tuple[str, object] | None
     ``least_s`` seconds by then."""
     now = time.monotonic()
     with _lock:
-        return next(
-            (
-                (url, outage.error)
-                for url, outage in _outages.items()
-                for user, at in outage.failing.items()
-                if user in users and now - at < SILENT_S and at - outage.began_at >= least_s
-            ),
-            None,
-        )
+        for url, outage in _outages.items():
+            for user, at in outage.failing.items():
+                if user in users and now - at < SILENT_S and at - outage.began_at >= least_s:
+                    return url, outage.error
+    return None
 
 
 def back(url: str, user: str) -> None:

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from bothends.handling.transactions.crash_suspects import names_of
 from bothends.stores.inbox_types import OpenRun
 from bothends.stores.steps import Steps
+from bothends.worker.in_flight import InFlight
 from bothends.worker.shared_state import SharedState
 
 __all__ = ["Claims"]
@@ -38,13 +39,14 @@ class Claims:
         self._suspect_markers: set[int] = set()
         """The markers whose messages were loaded as suspects."""
         self._next_read_at = -math.inf
+        self.has_markers = False
+        """Whether the last read has found any. Without them no record is held back, and none is a suspect."""
 
-    def is_due(self) -> bool:
+    def is_due(self, in_flight: InFlight) -> bool:
         """Returns whether ``read_markers`` has work: after an assignment, and while a record waits for another worker."""
-        with self._in_flight_lock as in_flight:
-            return in_flight.unchecked_assignment() is not None or (
-                time.monotonic() >= self._next_read_at and in_flight.waits_for_other_workers()
-            )
+        return in_flight.unchecked_assignment() is not None or (
+            self.has_markers and time.monotonic() >= self._next_read_at and in_flight.waits_for_other_workers()
+        )
 
     def read_markers(self) -> Steps[bool]:
         """Alone. Updates the claims and the suspects. Returns whether it has released the messages of a new assignment."""
@@ -56,6 +58,7 @@ class Claims:
             runs = yield from config.store.inbox.markers(config.number, config.worker)
         else:
             runs = yield from config.open_runs()
+        self.has_markers = bool(runs)
         claims = self._select_claims(runs)
         suspected = {run.id for run in runs} - {run.id for run in claims}
         if assignment is not None or not suspected <= self._suspect_markers:  # before their records go on

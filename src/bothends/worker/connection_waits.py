@@ -32,12 +32,10 @@ class ConnectionWaits:
         self._shared = shared
         self._waiting_since_s = self._last_wait_seen_s = self._reported_at_s = -math.inf
 
-    def report_long_waits(self) -> Steps[None]:
-        """Must be called about once a second. Sends a statement at most once a minute."""
+    def report_if_long(self, waited_s: float) -> Steps[None]:
+        """Must be called about once a second while a handler waits. Sends a statement at most once a minute."""
         shared = self._shared
         now_s = time.monotonic()
-        if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is None:
-            return
         if now_s - waited_s > self._last_wait_seen_s + _GAP_S:
             self._waiting_since_s = now_s - waited_s
         self._last_wait_seen_s = now_s

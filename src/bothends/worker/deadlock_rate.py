@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import threading
 import time
 from collections import Counter, deque
 
@@ -23,27 +22,24 @@ _log = logs.get("worker")
 
 
 class DeadlockRate:
-    """Handler threads call ``note_deadlock``, and the maintenance thread ``report_if_frequent``."""
+    """Handler threads call ``note_deadlock``, and the maintenance thread the other methods. A deque needs no lock."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
         self._recent_deadlocks: deque[tuple[float, str | None]] = deque(maxlen=MANY)
         self._reported_at_s = -math.inf
 
     def note_deadlock(self, task: str | None) -> None:
-        with self._lock:
-            self._recent_deadlocks.append((time.monotonic(), task))
+        self._recent_deadlocks.append((time.monotonic(), task))
 
-    def report_if_frequent(self, texts: SqlTexts, consumer: str) -> Steps[None]:
-        """Sends a statement at most once a minute."""
-        now_s = time.monotonic()
-        with self._lock:
-            tasks = Counter(task for at_s, task in self._recent_deadlocks if now_s - at_s < _WITHIN_S)
-        if tasks.total() < MANY or now_s < self._reported_at_s + _WITHIN_S:
-            return
-        [(task, _)] = tasks.most_common(1)
+    def is_frequent(self) -> bool:
+        """Returns whether there were ``MANY`` deadlocks in the last minute, and no report."""
+        recent = self._recent_deadlocks
+        return len(recent) == MANY and self._reported_at_s <= time.monotonic() - _WITHIN_S < recent[0][0]
+
+    def report(self, texts: SqlTexts, consumer: str) -> Steps[None]:
+        [(task, _)] = Counter(task for _, task in self._recent_deadlocks.copy()).most_common(1)
         what = f"its runs have lost {MANY} or more deadlocks in a minute, each of which holds them up for deadlock_timeout"
         what, fix = (what, _FIX) if task is None else (f"{what}; most often the task {task}", _FIX_FOR_TASKS)
         yield from warnings.note(texts, consumer, Trouble("deadlocks", what, fix), 2 * _WITHIN_S)
         _log.warning("deadlocks", consumer=consumer, task=task, effect="messages are handled later", do=fix)
-        self._reported_at_s = now_s
+        self._reported_at_s = time.monotonic()

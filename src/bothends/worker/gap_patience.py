@@ -29,13 +29,11 @@ class GapPatience:
         """Below zero while time was added in advance."""
 
     def extend_waits(self, *, has_lines: bool) -> Steps[None]:
-        """Must be called before keys are leased. ``has_lines`` says whether keys of the consumer are in a wait queue."""
+        """Must be called in each round, before keys are leased. ``has_lines`` says whether keys are in a wait queue."""
         shared = self._shared
         config = self._shared.config
         now = time.monotonic()
         passed_s, self._checked_at = now - self._checked_at, now
-        if not config.consumer.sequenced:
-            return
         with shared.in_flight_lock as in_flight:
             behind = in_flight.has_lasting_backlog() or has_lines
         if behind or passed_s > _AWAY_S or outages.lasting({shared.group, config.group}, 0.0) is not None:

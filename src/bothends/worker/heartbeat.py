@@ -64,8 +64,7 @@ class Heartbeat:
                     # First: on SQLite a renewal may have to wait.
                     self._long_calls.store_changes(self._workers(), self._connection)
                     if time.monotonic() >= self._beat_at_s:
-                        self._renew_sessions(self._connection)
-                        for steps in self._build_lease_renewals():
+                        for steps in self._renew_sessions(self._connection):
                             run(steps, self._connection)
                         self.error = None
                 except Exception as error:
@@ -82,14 +81,23 @@ class Heartbeat:
             for pool in self._host.pools:
                 pool.tick()
 
-    def _renew_sessions(self, connection: Connection) -> None:
-        """Renews the sessions, and ends those of frozen workers."""
+    def _renew_sessions(self, connection: Connection) -> list[Steps[None]]:
+        """Renews the sessions, and ends those of frozen workers. Returns the steps that renew the leases."""
         self._beat_at_s = time.monotonic() + self._every_s
         host = self._host
         sessions = [*host.connections.sessions(), *(one for pool in host.pools for one in pool.sessions())]
+        # Services may differ in ``lease_s``, and others believe no lease that is longer than the service's.
+        keys: dict[float, dict[int, list[Lease]]] = defaultdict(lambda: defaultdict(list))
+        calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
         for worker in self._workers():
+            config = worker.config
             with worker.in_flight_lock as in_flight:
-                sessions += in_flight.duties().sessions
+                duties = in_flight.duties()
+            sessions += duties.sessions
+            if duties.leases:
+                keys[config.lease_s][config.number] += duties.leases
+            if duties.effects:
+                calls[config.worker, config.lease_s] += duties.effects
 
         def execute(statement: Sql) -> Result:
             result = connection.execute(statement)
@@ -99,31 +107,16 @@ class Heartbeat:
         drive(self._store.sessions.renew(sessions, host.longest_lease_s), execute)
         if drive(self._store.sessions.end_frozen(self._session_watch, time.monotonic), execute):
             _log.warning("frozen_worker_ended", effect="its transaction was rolled back")
-
-    def _build_lease_renewals(self) -> list[Steps[None]]:
-        """Returns the steps that renew the leases.
-
-        Services may differ in ``lease_s``, and others believe no lease that is longer than the service's."""
-        keys: dict[float, dict[int, list[Lease]]] = defaultdict(lambda: defaultdict(list))
-        calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
-        for worker in self._workers():
-            config = worker.config
-            with worker.in_flight_lock as in_flight:
-                duties = in_flight.duties()
-            if duties.leases:
-                keys[config.lease_s][config.number] += duties.leases
-            if duties.effects:
-                calls[config.worker, config.lease_s] += duties.effects
         hosts = self._store.hosts
         return [
             *(hosts.renew_calls(effects, worker=name, lease_s=lease_s) for (name, lease_s), effects in calls.items()),
             *(hosts.renew_keys(leases, lease_s=lease_s) for lease_s, leases in keys.items()),
         ]
 
-    def _renew_leases_on_spare_connection(self) -> None:
+    def _renew_leases_on_spare_connection(self, renewals: list[Steps[None]]) -> None:
         """Gives way to a lock: the first connection may be waiting for the same one, and the next heartbeat must not. Each
         renewal has its own transaction, so that a locked table costs only the leases in it."""
-        for steps in self._build_lease_renewals() if self._store.dialect.has_server else ():
+        for steps in renewals if self._store.dialect.has_server else ():
             try:
                 self._spare_connection.begin()
                 run(self._store.admin.give_way(self._every_s / 4, self._every_s), self._spare_connection)
@@ -142,8 +135,7 @@ class Heartbeat:
         self._tick_pools()
         if time.monotonic() >= self._beat_at_s + self._every_s / 2:
             try:
-                self._renew_sessions(self._spare_connection)
-                self._renew_leases_on_spare_connection()
+                self._renew_leases_on_spare_connection(self._renew_sessions(self._spare_connection))
             except Exception as error:  # if it is an outage, the waiting statement reports it
                 _log.debug("heartbeat_missed", error=error)
                 self._spare_connection.rollback()

@@ -52,6 +52,9 @@ class LineDuties:
             self._has_lines = True
             self.due_at = min(self.due_at, time.monotonic() + _WAKE_MIN_S)
 
+    def has_duties(self) -> bool:
+        return self._has_lines or self._is_crowded or self.is_full or self.due_at < math.inf
+
     def wake_keys(self) -> Steps[bool]:
         """Alone. Returns whether it has woken any."""
         if time.monotonic() < self.due_at:

@@ -1,8 +1,8 @@
 """Maintenance: the regular duties of one consumer in the database. ``maintenance_thread.py`` does them.
 
-A *round* does each duty once. The duties read the start markers of dead workers after each assignment, lease keys whose retry
-is due, and report counts. While the consumer is idle, none of them may send a statement: what must be asked regularly is asked
-for all consumers, by ``MaintenanceThread``.
+A *round* follows each poll of all consumers, and does only the duties that have a cause: it reads the start markers of dead
+workers after an assignment, leases keys whose retry is due, and so on. Ordinary messages give no cause. What must be asked or
+written regularly is done for all consumers together, by ``MaintenanceThread``.
 """
 
 from __future__ import annotations
@@ -12,19 +12,17 @@ import os
 import socket
 import threading
 import time
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any, TypeVar
 
 from bothends.core.capacity import Room
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
-from bothends.core.states import Outcome
 from bothends.errors import ConfigError
 from bothends.handling.transactions.job_runs import plan
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
 from bothends.stores.answered import note_no_inbox
-from bothends.stores.common.hosts import News, Report
+from bothends.stores.common.hosts import HourlyCounts, News, Report
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import one_of_each_name
@@ -44,7 +42,7 @@ __all__ = ["Maintenance", "poll_interval_s", "process_name"]
 T = TypeVar("T")
 
 _BUSY_S, _IDLE_S = 0.05, 0.5
-"""Seconds between two rounds: while keys are leased, and otherwise."""
+"""Seconds between two rounds: while keys are leased, and while messages are parked or may be claimed."""
 _REPORT_S = 1.0
 _HOURLY_COUNTS_S = 10.0
 """Seconds between two updates of the hourly counts."""
@@ -79,44 +77,41 @@ class Maintenance:
     """``room`` limits the parked messages. Only the maintenance thread uses methods and fields, unless they say otherwise."""
 
     def __init__(self, shared: SharedState, room: Room) -> None:
-        self.shared = self._shared = shared
+        self.shared = shared
         self._config = shared.config
         self._in_flight_lock = shared.in_flight_lock
         self._inbox = shared.config.store.inbox
         self.number = shared.config.number
         self._parking_limit = room
         self.application = application_of(shared.config.consumer)
-        self._connection: Connection  # set in ``perform_duties``
+        self._connection: Connection  # set in ``do_round`` and ``leave``
         self.error: Exception | None = None
         """Why the worker must stop. The poll thread reads it."""
         self.is_leaving = False
         """Set by the poll thread, which then waits for ``has_left``."""
         self.has_left = threading.Event()
-        self.has_ended = False
         self.due_at = 0.0
         self.stall_detector = StallDetector(shared)
         self._gap_patience = GapPatience(shared)
         self._connection_waits = ConnectionWaits(shared)
         self._claims = Claims(shared)
         self._lines = LineDuties(shared, room.for_waiting())
-        self._last_poll_result: News | None = None
-        """None before the first poll."""
-        self._started_s, self._plan_at = int(shared.clock.now_s()), 0.0
-        self._is_cut_off = False
-        self._backoff_until = self._lease_at = self._report_stalls_at = self._measure_at = self._retry_too_new_at = (
-            self._counts_stored_at
-        ) = 0.0
+        self._news = News(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
+        """The result of the last poll."""
+        self._started_s = int(shared.clock.now_s())
+        self._backoff_until = self._plan_at = self._lease_at = self._report_stalls_at = 0.0
+        self._measure_at = self._retry_too_new_at = self._counts_taken_at = 0.0
+        self.counts_due_at = math.inf
+        """When ``take_counts`` is to be called; never while nothing has been counted."""
+        self.owed_counts: HourlyCounts | None = None
+        """What ``take_counts`` has taken. The next round stores it, unless the statement for all consumers has."""
         self.applications: list[str] = []
-        self._must_record_application = True
-        self.owes_report = False
         self._processed = 0
         """The processed messages that are not yet reported."""
-        self._unstored_counts: Counter[str] = Counter()
         self._markers_to_void: list[int] = []
         self._abandoned_sessions: list[Session] = []
-        self._has_retry_work = self._must_measure_parked = True
-        self._is_parking_full = False
-        self._must_read_circuits = False
+        self._must_record_application = self._has_retry_work = self._must_measure_parked = True
+        self.owes_report = self._is_cut_off = self._is_parking_full = self._must_read_circuits = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
         """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
         thread writes it."""
@@ -133,38 +128,49 @@ class Maintenance:
         """Returns whether messages were handled since the last poll. Without ``news`` the consumer's row is gone, and its own
         report fails."""
         now = time.monotonic()
-        moved = self._collect_outcome_counts()
         self._is_cut_off = False
-        self.due_at = now
-        if news is None:
-            self.owes_report = True
-            return moved
-        unseen = self._membership is not None and abs(news.unseen_s) > self._config.store.hosts.seen_every_s
-        self._last_poll_result = news
-        self._lines.note_poll_result(has_lines=news.has_lines)
-        self._must_read_circuits = news.has_outages or self._config.outages.is_active()
-        self.owes_report = unseen or self._processed > 0
-        self._lease_at = math.inf if news.due_s is None else now + news.due_s
+        self.due_at = max(now, self._backoff_until)
+        self._news = news or self._news
         with self._in_flight_lock as in_flight:
-            in_flight.pause("operator", news.paused)
-        return moved
+            processed = in_flight.counts.take_processed()
+            if news is not None:
+                in_flight.pause("operator", news.paused)
+        if processed is not None:
+            self.stall_detector.note_progress()
+            self._processed += processed
+            self.counts_due_at = self._counts_taken_at + _HOURLY_COUNTS_S
+        unseen = self._membership is not None and abs(self._news.unseen_s) > self._config.store.hosts.seen_every_s
+        self.owes_report = news is None or unseen or self._processed > 0
+        if news is not None:
+            self._lines.note_poll_result(has_lines=news.has_lines)
+            self._must_read_circuits = news.has_outages or self._config.outages.is_active()
+            self._lease_at = math.inf if news.due_s is None else now + news.due_s
+        return processed is not None
 
     def note_poll_failed(self, error: Exception, misfit: ConfigError | None) -> None:
         """Notes that the poll of all consumers has failed. Until one succeeds, the rounds only try to tell so."""
         self._is_cut_off = True
-        self.due_at = time.monotonic()
+        self.due_at = max(time.monotonic(), self._backoff_until)
         self._report_failure(error, misfit)
 
     def pending_report(self) -> Report | None:
         """Returns a report that is owed, or will be soon: so those of idle consumers come to be written together."""
         joined = self._membership is not None
-        half_s = self._config.store.hosts.seen_every_s / 2
-        is_soon = joined and self._last_poll_result is not None and self._last_poll_result.unseen_s > half_s
+        is_soon = joined and self._news.unseen_s > self._config.store.hosts.seen_every_s / 2
         return Report(self.number, self._processed, joined) if self.owes_report or is_soon else None
 
     def mark_reported(self) -> None:
         self._processed = 0
         self.owes_report = False
+
+    def take_counts(self, now: float) -> HourlyCounts | None:
+        """Takes counts that are due, or will be soon: so those of all consumers come to be written together."""
+        if now < self.counts_due_at - _HOURLY_COUNTS_S / 2 or self.owed_counts is not None:
+            return None
+        with self._in_flight_lock as in_flight:
+            self.owed_counts = in_flight.counts.take(self.number)
+        self._counts_taken_at, self.counts_due_at = now, math.inf
+        return None if cannot_verify(self._config.consumer) else self.owed_counts  # its round has more to write
 
     def compare_applications(self, found: list[str]) -> None:
         """Warns if another application has workers of this consumer: a copied service with an unchanged name takes events
@@ -177,7 +183,7 @@ class Maintenance:
         if len(found) > 1 and found != self.applications:
             _log.warning(
                 "consumer_shared",
-                consumer=self._shared.group,
+                consumer=self.shared.group,
                 applications=found,
                 effect="each event reaches only one of them",
                 do=SHARED_CONSUMER_REMEDY,
@@ -187,84 +193,102 @@ class Maintenance:
     # Rounds
 
     def is_due(self, now: float) -> bool:
-        return self.is_leaving or now >= self.due_at or (self._shared.wake.is_set() and now >= self._backoff_until)
+        return now >= self.due_at or (self.shared.wake.is_set() and now >= self._backoff_until)
 
-    def perform_duties(self, connection: Connection) -> Iterator[bool]:
-        """Does one round, with one duty for each step."""
+    def do_round(self, connection: Connection) -> None:
         self._connection = connection
-        if self.is_leaving:
-            self._clean_up_at_stop()
-            return
-        pause_s = min(_IDLE_S, self._config.lease_s / 8)
-        if time.monotonic() < self._backoff_until:
-            self.due_at = self._backoff_until
-            return
-        if self._shared.wake.is_set():
-            self._shared.wake.clear()
+        if self.shared.wake.is_set():
+            self.shared.wake.clear()
             self._lines.note_parked()
             self._has_retry_work = self._must_measure_parked = True
         try:
-            for duty in self._list_duties():
-                duty()
-                yield True
+            self._perform_due_duties(time.monotonic())
         except Exception as error:
             connection.rollback()
             self._has_retry_work = True  # so the next round succeeds only if it can lease
             self.due_at = self._backoff_until = time.monotonic() + self._handle_duty_failure(error)
-        else:
+            return
+        self.due_at = math.inf  # the next poll sets it, also if it fails
+        if not self._is_cut_off:
+            self.stall_detector.note_duties_done()
+            outages.back(self._config.store.url, self.stall_detector.outage_reporter)
             now = time.monotonic()
-            self.due_at = now + pause_s
-            if not self._is_cut_off:
-                self.stall_detector.note_duties_done()
-                outages.back(self._config.store.url, self.stall_detector.outage_reporter)
-                self.due_at = min(
-                    self.due_at, self._lines.due_at, max(now + _BUSY_S, 0.0 if self._has_retry_work else self._lease_at)
-                )
+            self.due_at = min(self._lines.due_at, max(now + _BUSY_S, 0.0 if self._has_retry_work else self._lease_at))
+            if self._news.has_parked or self._claims.has_markers:
+                self.due_at = min(self.due_at, now + min(_IDLE_S, self._config.lease_s / 8))
 
-    def _list_duties(self) -> Iterator[Callable[[], None]]:
-        yield self._end_abandoned_sessions
-        for duty in (
-            self._report_trouble,  # first, so that it can tell of a later duty that fails each time
-            self._record_topic_ids,
-            self._read_start_markers,
-            self._end_overdue_isolation,
-            self._report_progress,
-            self._record_application,
-            self._report_stalls,
-            self._report_waits_and_deadlocks,
-            self._retry_too_new_events,
-            self._refresh_circuits,
-            self._attend_to_lines,
-            self._lease_due_keys,
-            self._pause_if_too_much_parked,
-            self._void_start_markers,
-        ):
-            yield duty
-            if self._is_cut_off:
-                return
-
-    def _clean_up_at_stop(self) -> None:
-        try:
-            self._void_start_markers()
-            self._collect_outcome_counts()
-            self.owes_report = True
+    def _perform_due_duties(self, now: float) -> None:
+        """Is called every second for each consumer, so a duty without a cause should cost no call."""
+        shared, config, news = self.shared, self._config, self._news
+        with self._in_flight_lock as in_flight:
+            self._abandoned_sessions += in_flight.take_abandoned_sessions()
+            self._markers_to_void += in_flight.take_markers_to_void()
+            must_read_markers = self._claims.is_due(in_flight)
+        if self._abandoned_sessions:
+            self._end_abandoned_sessions()
+        if self.stall_detector.has_report():  # first, so that it can tell of a later duty that fails each time
+            self._execute_in_transaction(self.stall_detector.store_current_trouble())
+        if self._is_cut_off:
+            return
+        if self._membership is not None and self._membership[1] != self._recorded_topic_ids:
+            self._record_topic_ids(*self._membership)
+        if must_read_markers and self._execute_without_transaction(self._claims.read_markers()):
+            self._retry_too_new_at = 0.0
+        self._end_overdue_isolation()
+        if self.owes_report:
             self._report_progress()
+        if self._membership is not None and self._must_record_application:
+            found = self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
+            self.compare_applications(found)
+        if now >= self._report_stalls_at:
+            self._report_stalls(now)
+        if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
+            self._execute_in_transaction(self._connection_waits.report_if_long(waited_s))
+        if shared.deadlocks.is_frequent():
+            self._execute_in_transaction(shared.deadlocks.report(config.store.admin, shared.group))
+        if now >= self._retry_too_new_at:
+            self._retry_too_new_events()
+        if self._must_read_circuits:
+            self._execute_without_transaction(config.outages.refresh(config))
+            self._must_read_circuits = False
+        if self._lines.has_duties():
+            self._has_retry_work |= self._execute_without_transaction(self._lines.wake_keys())
+            self._execute_without_transaction(self._lines.limit_fetching())
+        if config.consumer.sequenced:
+            self._execute_without_transaction(self._gap_patience.extend_waits(has_lines=news.has_lines))
+        if self._has_retry_work or self._lease_at < math.inf or config.consumer.schedule is not None:
+            self._lease_due_keys()
+        if (self._must_measure_parked or self._is_parking_full or self._lines.is_full or news.full) and now >= self._measure_at:
+            self._pause_if_too_much_parked()
+        if self._markers_to_void:
+            self._void_start_markers()
+        if self.owed_counts is not None:
+            self._store_hourly_counts()
+
+    def leave(self, connection: Connection) -> None:
+        """Does the last round. It lets other workers have the retries that no thread has begun, before their leases end."""
+        self._connection = connection
+        with self._in_flight_lock as in_flight:
+            self._markers_to_void += in_flight.take_markers_to_void()
+            self._processed += in_flight.counts.take_processed() or 0
+            last_counts = in_flight.counts.take(self.number)
+            running = [work.lease for work in in_flight.unsettled_work()]
+            waiting = [lease for lease in in_flight.duties().leases if lease not in running]
+        try:
+            if self._markers_to_void:
+                self._void_start_markers()
+            self._report_progress()
+            self._store_hourly_counts()
+            self.owed_counts = last_counts
+            self._store_hourly_counts()
             if self.applications:
                 self._execute_in_transaction(self._inbox.leaves(self.number, self.application, process_name()))
             self._execute_in_transaction(self.stall_detector.clear_at_stop())
-            self._release_waiting_leases()
+            for lease in waiting:
+                self._execute_in_transaction(self._inbox.give_up(self.number, lease))
         except Exception as error:
-            self._connection.rollback()
+            connection.rollback()
             _log.debug("last_round_failed", error=error)
-        self.has_ended = True
-
-    def _release_waiting_leases(self) -> None:
-        """Lets other workers have the retries that no thread has begun, before their leases end."""
-        with self._in_flight_lock as in_flight:
-            running = [work.lease for work in in_flight.unsettled_work()]
-            waiting = [lease for lease in in_flight.duties().leases if lease not in running]
-        for lease in waiting:
-            self._execute_in_transaction(self._inbox.give_up(self.number, lease))
 
     def _handle_duty_failure(self, error: Exception) -> float:
         """Reports the error. Returns the seconds until the next round."""
@@ -273,7 +297,7 @@ class Maintenance:
         is_locked = store.dialect.many_writers and fault_of(error) is StoreFault.CONTENTION
         if not is_locked or lasts_s >= _LOCKED_S:
             self._report_failure(
-                error, None if self._is_cut_off else schema.misfit(store, error, self._shared.host.connect_briefly)
+                error, None if self._is_cut_off else schema.misfit(store, error, self.shared.host.connect_briefly)
             )
         return _LOCKED_REST_S if is_locked and lasts_s else min(_OUTAGE_S, self._config.lease_s / 8)
 
@@ -307,62 +331,41 @@ class Maintenance:
     def _end_abandoned_sessions(self) -> None:
         """Ends the sessions of abandoned threads. Their successors do so too, but may get no connection until then: at the
         server's limit, or in a locked database in memory."""
-        with self._in_flight_lock as in_flight:
-            self._abandoned_sessions += in_flight.take_abandoned_sessions()
         while self._abandoned_sessions:
             self._execute_without_transaction(self._config.store.sessions.end(self._abandoned_sessions[-1]))
             self._abandoned_sessions.pop()
 
-    def _read_start_markers(self) -> None:
-        if self._claims.is_due() and self._execute_without_transaction(self._claims.read_markers()):
-            self._retry_too_new_at = 0.0
-
     def _end_overdue_isolation(self) -> None:
         """Lets others run beside a slow suspect. Its start marker must say so first, or their crash would be charged to it.
         On SQLite that has to wait while the suspect's transaction locks the file."""
-        lapsing = self._shared.isolation.find_due_lapse(self._shared)
+        lapsing = self.shared.isolation.find_due_lapse(self.shared)
         if lapsing is not None and self._execute_without_transaction(
             self._inbox.mark_lapses(lapsing.lapse.run, lapsing.lapse.lapses, alone=False)
         ):
-            self._shared.isolation.apply_lapse(lapsing)
+            self.shared.isolation.apply_lapse(lapsing)
 
     def _void_start_markers(self) -> None:
-        with self._in_flight_lock as in_flight:
-            self._markers_to_void += in_flight.take_markers_to_void()
-        if self._markers_to_void:
-            self._execute_in_transaction(self._inbox.void(self._config.worker, self._markers_to_void))
-            self._markers_to_void = []
+        self._execute_in_transaction(self._inbox.void(self._config.worker, self._markers_to_void))
+        self._markers_to_void = []
 
-    def _report_stalls(self) -> None:
+    def _report_stalls(self, now: float) -> None:
         """Records errors that make neither a retry nor a dead letter, and so would show nowhere in the database."""
         with self._in_flight_lock as in_flight:
-            now = time.monotonic()
             stalls = in_flight.duties().stalls
         errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
-        if errors and now >= self._report_stalls_at:
-            self._report_stalls_at = now + _STALL_S
+        self._report_stalls_at = now + (_STALL_S if errors else _STALL_S / 5)
+        if errors:
             self._execute_in_transaction(self._inbox.saw(self.number, "stall", errors))
-
-    def _report_waits_and_deadlocks(self) -> None:
-        self._execute_in_transaction(self._connection_waits.report_long_waits())
-        self._execute_in_transaction(self._shared.deadlocks.report_if_frequent(self._config.store.admin, self._shared.group))
-
-    def _report_trouble(self) -> None:
-        self._execute_in_transaction(self.stall_detector.store_current_trouble())
 
     def _retry_too_new_events(self) -> None:
         """Makes keys due that wait for a newer worker. In a rolling release, an old worker may park an event after the last
         new one has started."""
-        if time.monotonic() >= self._retry_too_new_at:
-            if not self._retry_too_new_at or (self._last_poll_result is not None and self._last_poll_result.has_parked):
-                self._execute_without_transaction(self._inbox.wake_schema(self.number))
-                self._has_retry_work = self._must_measure_parked = True
-            self._retry_too_new_at = time.monotonic() + _NEWER_S
+        if not self._retry_too_new_at or self._news.has_parked:
+            self._execute_without_transaction(self._inbox.wake_schema(self.number))
+            self._has_retry_work = self._must_measure_parked = True
+        self._retry_too_new_at = time.monotonic() + _NEWER_S
 
-    def _record_topic_ids(self) -> None:
-        broker, topic_ids = self._membership or ("", self._recorded_topic_ids)
-        if topic_ids == self._recorded_topic_ids:
-            return
+    def _record_topic_ids(self, broker: str, topic_ids: Mapping[str, str]) -> None:
         connection = self._connection
         connection.begin()
         anew = run(self._inbox.reads(self.number, broker, topic_ids), connection)
@@ -371,74 +374,31 @@ class Maintenance:
         for topic in anew:
             _log.error(
                 "topic_made_anew",
-                consumer=self._shared.group,
+                consumer=self.shared.group,
                 topic=topic,
                 effect="unhandled events of the old topic are lost; the new topic is read from its start",
             )
 
-    def _record_application(self) -> None:
-        if self._membership is not None and self._must_record_application:
-            self.compare_applications(
-                self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
-            )
-
-    def _collect_outcome_counts(self) -> bool:
-        with self._in_flight_lock as in_flight:
-            counts = in_flight.counts.take()
-        if counts:
-            self.stall_detector.note_progress()
-        self._processed += counts["processed"]
-        self._unstored_counts += counts
-        return bool(counts)
-
     def _report_progress(self) -> None:
-        if self.owes_report:
-            self._execute_in_transaction(
-                self._inbox.consumed(self.number, self._processed, joined=self._membership is not None)
-            )
-            self.mark_reported()
-        if self._unstored_counts and (self.is_leaving or time.monotonic() - self._counts_stored_at >= _HOURLY_COUNTS_S):
-            self._store_hourly_counts()
+        self._execute_in_transaction(self._inbox.consumed(self.number, self._processed, joined=self._membership is not None))
+        self.mark_reported()
 
     def _store_hourly_counts(self) -> None:
-        with self._in_flight_lock as in_flight:
-            seen = in_flight.counts.unwritten_types()
-        for kind, types in seen:
+        if (counts := self.owed_counts) is None:
+            return
+        for kind, types in counts.types.items():
             self._execute_in_transaction(self._inbox.saw(self.number, kind, types))
-            with self._in_flight_lock as in_flight:
-                in_flight.counts.mark_types_written(kind, types)
         if cannot_verify(self._config.consumer):
             self._execute_in_transaction(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
-        counts, self._unstored_counts = self._unstored_counts, Counter()
-        self._counts_stored_at = time.monotonic()
-        handled = sum(counts[outcome.value] for outcome in (Outcome.PROCESSED, Outcome.PARKED, Outcome.DEAD))
-        self._execute_in_transaction(
-            self._inbox.add_hourly_counts(
-                self.number,
-                int(self._shared.clock.now_s() // 3600),
-                handled=handled,
-                copies=counts["copies"],
-                redelivered=counts["redelivered"],
-            )
-        )
-
-    def _refresh_circuits(self) -> None:
-        if self._must_read_circuits:
-            self._execute_without_transaction(self._config.outages.refresh(self._config))
-            self._must_read_circuits = False
-
-    def _attend_to_lines(self) -> None:
-        if self._execute_without_transaction(self._lines.wake_keys()):
-            self._has_retry_work = True
-        self._execute_without_transaction(self._lines.limit_fetching())
+        self.owed_counts = None  # first, since a write without an answer may have landed
+        hour = int(self.shared.clock.now_s() // 3600)
+        self._execute_in_transaction(self._inbox.add_hourly_counts(self.number, hour, **counts.numbers))
 
     def _lease_due_keys(self) -> None:
         """Plans a job's next run, and leases keys whose retry is due."""
         config = self._config
         now = time.monotonic()
         was_busy = self._has_retry_work
-        has_lines = self._last_poll_result is not None and self._last_poll_result.has_lines
-        self._execute_without_transaction(self._gap_patience.extend_waits(has_lines=has_lines))
         with self._in_flight_lock as in_flight:
             room = in_flight.count_keys_to_lease()
             self._has_retry_work = bool(in_flight.duties().leases)
@@ -464,22 +424,15 @@ class Maintenance:
 
     def _must_plan_job(self) -> bool:
         schedule = self._config.consumer.schedule
-        news = self._last_poll_result
-        if schedule is None or news is None or not news.planned_s or time.monotonic() >= self._plan_at:
+        news = self._news
+        if schedule is None or not news.planned_s or time.monotonic() >= self._plan_at:
             return schedule is not None
         is_held = news.has_parked and news.due_s is None
-        return not is_held and schedule.after(news.planned_s) <= self._shared.clock.now_s()
+        return not is_held and schedule.after(news.planned_s) <= self.shared.clock.now_s()
 
     def _pause_if_too_much_parked(self) -> None:
         """Pauses the consumer while its parked messages reach the limit. They are still retried, which makes room again."""
         began = time.monotonic()
-        if began < self._measure_at or not (
-            self._must_measure_parked
-            or self._is_parking_full
-            or self._lines.is_full
-            or (self._last_poll_result is not None and self._last_poll_result.full)
-        ):
-            return
         parked = self._execute_without_transaction(self._inbox.measure(self.number, self._parking_limit.messages))
         full = self._lines.is_full or self._parking_limit.is_full(parked.messages, parked.bytes, was_full=parked.full)
         if full != parked.full:
@@ -488,7 +441,7 @@ class Maintenance:
             self._is_parking_full = full
             with self._in_flight_lock as in_flight:
                 in_flight.pause("full", full)
-            told: dict[str, Any] = {"consumer": self._shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
+            told: dict[str, Any] = {"consumer": self.shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
             if full:
                 _log.warning("too_much_parked", **told, effect="its partitions are paused until there is room")
             else:

@@ -1,19 +1,18 @@
 """Does the regular work of all consumers of a process in the database, on one thread.
 
-Every second it *polls* all consumers: one statement reads the state of each. A consumer's duties (``maintenance.py``) send
-statements only if that poll, or its worker, gives cause. The consumers take turns, with one duty each.
+Every second it *polls* all consumers: one statement reads the state of each, and others write the reports and counts of all.
+A consumer's own round (``maintenance.py``) sends statements only if that poll, or its worker, gives cause.
 """
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 
 from bothends.core.thread_context import empty_context
 from bothends.stores import schema
-from bothends.stores.common.hosts import Look
 from bothends.stores.steps import run
 from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.host_connections import ANSWER_S, Rank
@@ -42,7 +41,6 @@ class MaintenanceThread:
         self._lock = threading.Lock()
         self._members: tuple[Maintenance, ...] = (first,)
         """Replaced under the lock; any thread may read it. It stays empty once it is."""
-        self._rounds: dict[Maintenance, Iterator[bool]] = {}
         self._next_poll_at = self._compare_applications_at = self._busy_until = 0.0
         self._ended = threading.Event()
         """Ends the heartbeat, clock and redrive threads."""
@@ -88,33 +86,28 @@ class MaintenanceThread:
 
     def _advance_all_members(self, members: Sequence[Maintenance]) -> None:
         self._host.woken.clear()
-        if time.monotonic() >= self._next_poll_at:
-            self._poll_consumers(members)
-        now = time.monotonic()
-        self._host.connections.is_busy = now < self._busy_until or any(one.is_leaving for one in members)
+        is_stopping = any(one.is_leaving for one in members)
         for member in members:
-            if member not in self._rounds and member.is_due(now):
-                self._rounds[member] = member.perform_duties(self._connection)
-        for member, duties in list(self._rounds.items()):
-            if not next(duties, False):
-                del self._rounds[member]
-                if member.has_ended:
-                    self._remove_member(member)
-        if not self._rounds and members is self._members and not any(one.is_due(now) for one in members):
-            self._host.woken.wait(max(0.0, min(self._next_poll_at, *(one.due_at for one in members)) - time.monotonic()))
-
-    def _remove_member(self, member: Maintenance) -> None:
-        with self._lock:
-            self._members = tuple(one for one in self._members if one is not member)
-        member.has_left.set()
+            if time.monotonic() >= self._next_poll_at:  # between rounds, so that many slow ones do not delay it
+                self._poll_consumers(self._members)
+            now = time.monotonic()
+            self._host.connections.is_busy = is_stopping or now < self._busy_until
+            if member.is_leaving:
+                member.leave(self._connection)
+                with self._lock:
+                    self._members = tuple(one for one in self._members if one is not member)
+                member.has_left.set()
+            elif member.is_due(now):
+                member.do_round(self._connection)
+        if members is self._members:
+            self._host.woken.wait(max(0.0, min(self._next_poll_at, *[one.due_at for one in members]) - time.monotonic()))
 
     def _poll_consumers(self, members: Sequence[Maintenance]) -> None:
         began = time.monotonic()
         try:
             if (missed := self._heartbeat.error) is not None:
                 raise missed.with_traceback(None)
-            look = run(self._store.hosts.look({one.number for one in members}), self._connection)
-            self._distribute_poll_result(members, look)
+            self._read_news(members)
             self._write_reports(members)
         except Exception as error:
             self._connection.rollback()
@@ -126,7 +119,8 @@ class MaintenanceThread:
             pause_s = poll_interval_s(self._host.shortest_lease_s, failed=False)
             self._next_poll_at = max(began + pause_s, time.monotonic() + pause_s / 2)
 
-    def _distribute_poll_result(self, members: Sequence[Maintenance], look: Look) -> None:
+    def _read_news(self, members: Sequence[Maintenance]) -> None:
+        look = run(self._store.hosts.look({one.number for one in members}), self._connection)
         self._host.clock.note_answer()
         if look.now_s is not None:
             self._host.clock.set(look.now_s)
@@ -145,6 +139,12 @@ class MaintenanceThread:
             for member in members:
                 if member.number in stored:
                     member.mark_reported()
+        if any(now >= one.counts_due_at for one in members):
+            counts = {one: taken for one in members if (taken := one.take_counts(now))}
+            stored = run(hosts.add_counts(list(counts.values()), int(self._host.clock.now_s() // 3600)), self._connection)
+            for member in counts:
+                if member.number in stored:
+                    member.owed_counts = None
         if now >= self._compare_applications_at:
             known = [one for one in members if one.applications and not one.is_leaving]
             names = {one.number: one.application for one in known}

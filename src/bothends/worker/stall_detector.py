@@ -117,6 +117,11 @@ class StallDetector:
     def note_duties_done(self) -> None:
         self._duty_failure = None
 
+    def has_report(self) -> bool:
+        """Returns whether ``store_current_trouble`` may have something to write."""
+        owes_writes = self._stored_trouble is not None or self._has_used_bands or not self._stops_cleared
+        return owes_writes or self._find_current_trouble() is not None
+
     def store_current_trouble(self) -> Steps[None]:
         now = time.monotonic()
         trouble = self._find_current_trouble()

@@ -13,10 +13,11 @@ from bothends.stores.common.sequences import JOB
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.inbox_types import Lease
+from bothends.stores.meta import Seen
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Steps
 
-__all__ = ["Connect", "HostSteps", "Look", "News", "Report"]
+__all__ = ["Connect", "HostSteps", "HourlyCounts", "Look", "News", "Report"]
 
 
 class Connect(Protocol):
@@ -66,6 +67,16 @@ class Report(NamedTuple):
     joined: bool
 
 
+class HourlyCounts(NamedTuple):
+    """What a worker has counted since it last stored its counts."""
+
+    consumer: int
+    numbers: Mapping[str, int]
+    """The keyword arguments of ``InboxSteps.add_hourly_counts``."""
+    types: Mapping[Seen, Collection[str]]
+    """The types of the events, as for ``InboxSteps.saw``."""
+
+
 # Each subquery reads one entry of an index. EXISTS may read the rows of all consumers.
 _LOOK = """
     select c.id, c.paused, c.parked_full,
@@ -113,6 +124,12 @@ class HostSteps:
     def report(self, reports: Sequence[Report]) -> Steps[set[int]]:
         """Does what ``InboxSteps.consumed`` does, and returns the consumers for which it did. The caller reports the others
         one by one."""
+        yield from ()
+        return set()
+
+    def add_counts(self, counts: Sequence[HourlyCounts], hour: int) -> Steps[set[int]]:
+        """Does what ``InboxSteps.saw`` and ``InboxSteps.add_hourly_counts`` do, and returns the consumers for which it did. For
+        the others it has added no number, and the caller stores their counts one by one."""
         yield from ()
         return set()
 

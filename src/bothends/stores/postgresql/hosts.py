@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from bothends.codecs.manifests import Manifest
 from bothends.core.times import unix_of
 from bothends.stores import received_manifests
-from bothends.stores.common.hosts import HostSteps, Report
+from bothends.stores.common.hosts import HostSteps, HourlyCounts, Report
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
 from bothends.stores.inbox_types import Lease
 from bothends.stores.meta import BEGINS, beginning, seen_prefix, seen_row
@@ -27,11 +27,20 @@ _REPORT = """
     where c.id = r.consumer
     and c.id = any(array(select id from {s}.consumers where id {any:consumers} for no key update skip locked))
     returning c.id"""
-# These three find each row by its primary key, in a subquery of its own. For a join PostgreSQL may read the whole table.
+# These four find each row by its primary key, in a subquery of its own. For a join PostgreSQL may read the whole table.
 _ALIVE = """
     update {s}.meta set value = cast({unix} as text) where ctid = any(array(
         select (select m.ctid from {s}.meta m where m.name = n.name {skip}) from unnest(:names::text[]) n (name)))
     returning name"""
+_HOURS = """
+    update {s}.consumer_hours h
+    set handled = h.handled + n.handled, copies = h.copies + n.copies, redelivered = h.redelivered + n.redelivered
+    from (select consumer, sum(handled) as handled, sum(copies) as copies, sum(redelivered) as redelivered
+          from {rows:counts consumer bigint, handled bigint, copies bigint, redelivered bigint} group by consumer) n
+    where h.consumer = n.consumer and h.ctid = any(array(
+        select (select o.ctid from {s}.consumer_hours o where o.consumer = c and o.hour = :hour {skip})
+        from unnest(:consumers::text[]::bigint[]) c))
+    returning h.consumer"""
 _KEYS = """
     update {s}.blocked_keys set lease_until = {lease:lease_s} where ctid = any(array(
         select (select b.ctid from {s}.blocked_keys b where (b.consumer, b.topic, b.keyed, b.key) = (n.c, n.t, n.w, n.k)
@@ -66,6 +75,28 @@ class PostgresqlHosts(HostSteps):
     def report(self, reports: Sequence[Report]) -> Steps[set[int]]:
         done = yield self._texts.sql(
             _REPORT, reports=json.dumps([one._asdict() for one in reports]), consumers=[one.consumer for one in reports]
+        )
+        return {consumer for (consumer,) in done.rows}
+
+    def add_counts(self, counts: Sequence[HourlyCounts], hour: int) -> Steps[set[int]]:
+        """Only changes rows that exist. A new type or hour is left to the caller, which also deletes the old ones."""
+        rows = {
+            seen_row(kind, one.consumer, name): one.consumer
+            for one in counts
+            for kind, names in one.types.items()
+            for name in names
+        }
+        if rows:
+            for (row,) in (yield self._texts.sql(_ALIVE, names=texts(rows))).rows:
+                del rows[row]
+        left_out = set(rows.values())
+        if not (counts := [one for one in counts if one.consumer not in left_out]):
+            return set()
+        done = yield self._texts.sql(
+            _HOURS,
+            counts=json.dumps([{"consumer": one.consumer, **one.numbers} for one in counts]),
+            consumers=texts(str(one.consumer) for one in counts),
+            hour=hour,
         )
         return {consumer for (consumer,) in done.rows}
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from bothends.core.start_markers import Call
-from bothends.stores.common.hosts import News
+from bothends.stores.common.hosts import HourlyCounts, News
 from bothends.stores.common.running import Note
+from bothends.stores.consumers import seen
 from bothends.stores.rows import EffectKey
 from bothends.testing.conformance.bench import LEASE_S, OTHER, Bench, Work, message
 from bothends.testing.conformance.members import until
@@ -32,6 +33,19 @@ class HostConformance(Bench):
         assert (held.has_parked, held.due_s) == (True, None)
         self.park(work, consumer, message("m2", queue=OTHER), delay_s=2 * LEASE_S)
         assert LEASE_S < (_news(work, consumer).due_s or 0.0) < 3 * LEASE_S
+
+    def test_counts_are_added_in_full_or_left_to_the_caller(self, work: Work, consumer: int) -> None:
+        """Fails: rates are wrong, or nobody learns that a new type of event has come."""
+        store, numbers = work.store, {"handled": 5, "copies": 1, "redelivered": 2}
+        work.do(store.inbox.saw(consumer, "received", ["paid"]))
+        work.do(store.inbox.add_hourly_counts(consumer, 7, **numbers))
+        added = {7: 1, 8: 0}
+        for hour, type_ in ((7, "paid"), (7, "shipped"), (8, "paid")):
+            if consumer in work.do(store.hosts.add_counts([HourlyCounts(consumer, numbers, {"received": [type_]})] * 2, hour)):
+                added[hour] += 2
+                assert type_ in work.do(seen(store.admin, "received", consumer))
+        rows = work.rows(f"select hour, handled, copies, redelivered from {store.admin.table('consumer_hours')} order by hour")
+        assert rows == [(hour, 5 * times, times, 2 * times) for hour, times in added.items() if times]
 
     def test_a_start_marker_tells_of_its_call_while_it_is_open(self, work: Work, consumer: int) -> None:
         """Fails: ``bothends running`` lacks names and keys, or shows what has ended."""
