@@ -15,6 +15,7 @@ from bothends.stores.groups import GroupRows
 from bothends.stores.postgresql.log_connection import LogConnection
 from bothends.testing.conformance.members import Reader, publish
 from bothends.testing.conformance.topics import numbered, values
+from tests.brokers.patience import LONG_S
 from tests.brokers.test_many_members import Process, member_of, process, sent, url  # noqa: F401
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.stores.conftest import prepared
@@ -55,6 +56,7 @@ def test_one_statement_reads_for_all_and_one_stores_their_positions(process: Pro
     readers = [process.reader(topic) for topic in topics * 2]
     watched, stores, store_all = Watched(process), [], GroupRows.store_all
     monkeypatch.setattr(GroupRows, "store_all", lambda rows, *given: stores.append(len(given[0])) or store_all(rows, *given))
+    monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", LONG_S)  # a heartbeat would store positions too
     before = process.sent.count("read")
     assert watched.poll() == [0] * 4
     publish(process.broker, numbered(topics[0], 0, 3) + numbered(topics[1], 0, 1))
@@ -97,12 +99,13 @@ def test_backlogs_take_turns_behind_those_that_are_caught_up(process: Process, m
     publish(process.broker, [Outgoing(topic, b"k", bytes(1_000), []) for topic in (first, second) * 4])
     assert all(watched.news[reader].wait(HANG_S) for reader in process.readers[:2])
     assert [watched.poll() for _ in range(4)] == [[1, 0, 0], [0, 1, 0]] * 2, "each record fills a statement"
+    with monkeypatch.context() as patch:
+        patch.setattr("bothends.stores.postgresql.log_tables._READ_BYTES", 1_000_000)
+        patch.setattr("bothends.brokers.log.shared_poller._RECORDS_MAX", 1)
+        assert watched.poll() == [1, 0, 0]
     publish(process.broker, numbered(calm, 0, 1))
     watched.wait()
-    assert watched.poll() == [1, 0, 1]
-    monkeypatch.setattr("bothends.stores.postgresql.log_tables._READ_BYTES", 1_000_000)
-    monkeypatch.setattr("bothends.brokers.log.shared_poller._RECORDS_MAX", 2)
-    assert [watched.poll() for _ in range(2)] == [[0, 2, 0], [1, 0, 0]]
+    assert watched.poll() == [0, 1, 1]
 
 
 def test_a_bad_topic_and_a_gap_are_left_to_the_polls_of_their_subscriptions(pg_database: str, sent: list[str]) -> None:
@@ -122,4 +125,5 @@ def test_a_bad_topic_and_a_gap_are_left_to_the_polls_of_their_subscriptions(pg_d
         assert broken.poll(timeout_s=0.0) == []
         with pytest.raises(PositionLost):
             trimmed.poll(timeout_s=0.0)
+        assert broken.poll(0, 0.0) == trimmed.poll(0, 0.0) == [], "a poll that reads nothing proves nothing"
         assert [reader.subscription.poller() for reader in watched.readers] == [None, None, watched.poller]

@@ -75,6 +75,8 @@ def test_no_statement_in_the_brokers_functions_is_compiled(request, monkeypatch,
         tables.append([(name, number, None, b"", b"") for name in names for number in range(12)])
         assert len(tables.topics(names, with_ends=names)) == len(tables.owners(dict.fromkeys(names, "shop"))) == WIDTH
         assert len(tables.read(names[0], 0, 0, 500)[-1]) == 500
+        assert len(tables.pages([(name, number, 0, 5) for name in names for number in range(4)])) == 4 * WIDTH
+        assert tables.news_since(tables.news_since(None)[0])[1] == set()
         assert tables.leaps(names[0]) == []
         tables.expire()
     assert compiled(costs) == {}
