@@ -11,15 +11,12 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.log.quiet import Quiet
 from bothends.brokers.time_limit import poll_limit
 from bothends.message import Record
-
-if TYPE_CHECKING:
-    from bothends.brokers.log.subscription import LogSubscription
 
 __all__ = ["Page", "Place", "ReadsTogether", "SharedPoller"]
 
@@ -59,6 +56,27 @@ class ReadsTogether(Protocol):
         ...
 
 
+class _Subscription(Protocol):
+    """A ``LogSubscription``, as the poller sees it."""
+
+    served_in: int
+
+    def poller(self) -> SharedPoller | None: ...
+
+    def watch(self, on_news: Callable[[], None] | None) -> None: ...
+
+    def store_later(self) -> threading.Condition | None: ...
+
+    def plan_read(self, room: int, recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]: ...
+
+    def read_pages(self, wanted: Mapping[Place, int]) -> Mapping[Place, Page | None]: ...
+
+    def take_pages(self, plan: Mapping[Place, int], pages: Mapping[Place, Page | None]) -> list[Record]: ...
+
+
+S = TypeVar("S", bound=_Subscription)
+
+
 class SharedPoller:
     """Serves all subscriptions of one broker. Only one thread at a time may use a subscription, directly or through this."""
 
@@ -69,18 +87,18 @@ class SharedPoller:
         self._notified_at = -math.inf
         self._lock = threading.Lock()
 
-    def watch(self, subscription: LogSubscription, on_news: Callable[[], None] | None) -> None:
+    def watch(self, subscription: _Subscription, on_news: Callable[[], None] | None) -> None:
         """Calls ``on_news`` whenever a partition that is not paused may have records, and at once if one may have now. Any
         thread may make that call, so it must not wait. None ends the watch."""
         subscription.watch(on_news)
 
-    def poll(self, rooms: Mapping[LogSubscription, int]) -> dict[LogSubscription, list[Record]]:
+    def poll(self, rooms: Mapping[S, int]) -> dict[S, list[Record]]:
         """Returns at most so many records for each subscription, and has their acknowledged positions stored. Subscriptions
         may get the same ``Record`` objects. Raises nothing, and calls neither ``assigned`` nor ``revoked``.
 
         A subscription with records left gets a call of its ``on_news``, unless its room is 0: that call would make the caller
         spin. The caller must poll such a subscription again when it has room."""
-        found: dict[LogSubscription, list[Record]] = {subscription: [] for subscription in rooms}
+        found: dict[S, list[Record]] = {subscription: [] for subscription in rooms}
         ready = [subscription for subscription in sorted(rooms, key=attrgetter("served_in")) if subscription.poller()]
         self._store(ready)
         recent: dict[Place, int] = {}
@@ -96,7 +114,7 @@ class SharedPoller:
                 found[subscription], subscription.served_in = records, self._turn
         return found
 
-    def _store(self, subscriptions: Sequence[LogSubscription]) -> None:
+    def _store(self, subscriptions: Sequence[_Subscription]) -> None:
         """However often the caller acknowledges, the positions of all subscriptions are stored together."""
         due = {changed for subscription in subscriptions if (changed := subscription.store_later())}
         with self._lock:
