@@ -9,6 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry
+from bothends.codecs.resent import Resent
+from bothends.handling.transactions.batch import Batch
 from bothends.ids import derived_id
 from bothends.message import Record
 from tests.worker.conftest import Booked, Desk, Placed
@@ -301,3 +303,23 @@ def test_one_copy_among_many_new_messages(desk: Desk) -> None:
     assert desk.deliver(*map(desk.record, ids)) == ["processed"] * 20 + ["duplicate"] + ["processed"] * 9
     assert desk.deliver(*map(desk.record, ids)) == ["duplicate"] * 30
     assert sorted(desk.effects()) == ids
+
+
+def test_an_effects_handler_is_not_called_for_a_duplicate_a_waiting_key_or_a_doubtful_copy(desk: Desk) -> None:
+    """No rollback would undo its call, so each of these must be found before the handler."""
+    called = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        called.append(ctx.message.id)
+        if event.order == "fails":
+            raise RuntimeError("not yet")
+
+    desk.declare(handler, effects=True)
+    records = [desk.record("1"), desk.record("1"), desk.record("2", "fails"), desk.record("3", "fails"), desk.record("4")]
+    deliveries = desk.read(*records)
+    deliveries[-1].resent = Resent("", first=0.0, sent=0.0)
+    runner = desk.runner()
+    runner.drive(Batch(desk.config, deliveries).commands())
+    runner.close()
+    assert [one.outcome.value for one in deliveries if one.outcome] == ["processed", "duplicate", "parked", "parked", "dead"]
+    assert called == ["1", "2"]

@@ -30,7 +30,7 @@ NAME_MAX = 200
 
 def message_name(message: Message | None) -> str:
     """Returns what ``message`` is called. Empty if not even its envelope could be read."""
-    return "" if message is None else name_from(message.type, message.subject)
+    return "" if message is None else task_of(message) or message.type
 
 
 def name_from(type: str, subject: str | None) -> str:
@@ -40,7 +40,7 @@ def name_from(type: str, subject: str | None) -> str:
 
 def task_of(message: Message | None) -> str | None:
     """Returns the name of the task that ``message`` calls. None for any other message."""
-    return None if message is None else task_from(message.type, message.subject)
+    return None if message is None or message.type != TASK_TYPE else task_from(message.type, message.subject)
 
 
 def task_from(type: str, subject: str | None) -> str | None:

@@ -17,7 +17,7 @@ import enum
 import os
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import lru_cache
 from operator import attrgetter
 from threading import get_ident
@@ -267,15 +267,10 @@ class Guard:
         if self._owner_pid is not None and self._owner_pid != os.getpid():
             raise RuntimeError("a process that a handler has forked uses the worker's connection: open one of its own there")
 
-    @contextmanager
-    def allow_statements(self) -> Iterator[None]:
+    def allow_statements(self) -> AbstractContextManager[None]:
         """Surrounds statements that are allowed in the phase ``OUTSIDE``: the worker's own, and the handler's within
         ``ctx.reading()``."""
-        self._allowing_blocks += 1
-        try:
-            yield
-        finally:
-            self._allowing_blocks -= 1
+        return _AllowingBlock(self)
 
     def admit(self) -> None:
         """Checks whether a statement is allowed. Must be called before each one. Raises EffectNotAllowed if no
@@ -320,6 +315,17 @@ class Guard:
         self.check_caller()
         self.rolled_back = self.rolled_back or self.guarded
         return self.guarded
+
+
+class _AllowingBlock:
+    def __init__(self, guard: Guard) -> None:
+        self._guard = guard
+
+    def __enter__(self) -> None:
+        self._guard._allowing_blocks += 1
+
+    def __exit__(self, *_: object) -> None:
+        self._guard._allowing_blocks -= 1
 
 
 def guard_of(driver: object) -> Guard:

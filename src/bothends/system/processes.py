@@ -31,6 +31,8 @@ def this_process(has_server: bool) -> str:
 
 def lives(name: str, has_server: bool) -> bool | None:
     """Returns whether the process with that name still runs. None if it may be on another host, or is hidden from this user."""
+    if name == this_process(has_server):  # asked before each task, and needs no look into /proc
+        return True
     host, _, rest = name.rpartition(":")[0].rpartition(":")
     if host != _host(has_server) or not rest.isdigit():
         return None

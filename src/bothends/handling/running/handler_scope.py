@@ -350,17 +350,11 @@ class EffectsScope(HandlerScope):
             self.failed = StoreUnavailable(f"a new connection has failed: {describe_error(error, self._delivery.hide)}")
             raise
 
-    @contextmanager
-    def _watch_for_outage(self, attached: AttachedConnection[Connection | AsyncConnection]) -> Iterator[None]:
-        """Surrounds statements on the worker's connection before ``begin``. Only their errors can show an outage: others
-        come from the systems that the handler calls."""
-        try:
-            with attached.guard.allow_statements():
-                yield
-        except Exception as error:
-            if cannot_work(error):
-                self.failed = StoreUnavailable(f"the database cannot do its work: {describe_error(error, self._delivery.hide)}")
-            raise
+    def _note_outage(self, error: Exception) -> None:
+        """Gets the error of a statement on the worker's connection before ``begin``. Only such errors can show an outage:
+        others come from the systems that the handler calls."""
+        if cannot_work(error):
+            self.failed = StoreUnavailable(f"the database cannot do its work: {describe_error(error, self._delivery.hide)}")
 
     def execute(self, wanted: Sql | Pause | Callable[[], Any], /) -> Any:
         """Does one step of ``ctx.once``. Its statements run on the worker's connection, while no transaction is open."""
@@ -379,20 +373,17 @@ class EffectsScope(HandlerScope):
         try:
             attached = yield from self._acquire_connection()
             try:
-                return (yield from self._execute_statement(attached, wanted))
+                with attached.guard.allow_statements():
+                    return (yield partial(attached.connection.execute, wanted))
+            except Exception as error:
+                if fault_of(error) is StoreFault.CONTENTION:  # of this statement, not of the handler's: it costs no attempt
+                    attached.guard.contended = error
+                self._note_outage(error)
+                raise
             finally:
                 yield from self.runner.release_connection()
         finally:
             RUNNING.set(running)
-
-    def _execute_statement(self, attached: AttachedConnection[Connection | AsyncConnection], statement: Sql) -> Calls[Any]:
-        with self._watch_for_outage(attached):
-            try:
-                return (yield partial(attached.connection.execute, statement))
-            except Exception as error:
-                if fault_of(error) is StoreFault.CONTENTION:  # of this statement, not of the handler's: it costs no attempt
-                    attached.guard.contended = error
-                raise
 
     def reading(self) -> Any:
         self._require_no_transaction("reading()")
@@ -403,11 +394,14 @@ class EffectsScope(HandlerScope):
         wait_for = self.runner.wait_for
         self._attached = wait_for(self._acquire_connection())
         try:
-            with self._watch_for_outage(self._attached):
+            with self._attached.guard.allow_statements():
                 try:
                     yield wait_for(self._begin_read_transaction())
                 finally:
                     wait_for(self._end_read_transaction())
+        except Exception as error:
+            self._note_outage(error)
+            raise
         finally:
             wait_for(self.runner.release_connection())
 
@@ -416,11 +410,14 @@ class EffectsScope(HandlerScope):
         wait_for = self.runner.wait_for
         self._attached = await wait_for(self._acquire_connection())
         try:
-            with self._watch_for_outage(self._attached):
+            with self._attached.guard.allow_statements():
                 try:
                     yield await wait_for(self._begin_read_transaction())
                 finally:
                     await wait_for(self._end_read_transaction())
+        except Exception as error:
+            self._note_outage(error)
+            raise
         finally:
             await wait_for(self.runner.release_connection())
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from types import FunctionType
 from typing import Any, Literal
 
 from bothends.codecs import erased
@@ -263,6 +264,8 @@ class Effects:
 
 def _check_signature(name: str, call: Callable[[str], Any]) -> None:
     """Refuses a function that cannot take the key, before its TypeError could be taken for an unknown outcome."""
+    if type(call) is FunctionType and call.__code__.co_argcount == 1 and not call.__code__.co_kwonlyargcount:
+        return  # ``inspect.signature`` costs as much as a statement
     try:
         signature = inspect.signature(call, follow_wrapped=False)  # a decorator may give the other arguments
     except (TypeError, ValueError):  # some built-in functions have no signature

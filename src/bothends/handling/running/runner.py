@@ -11,8 +11,8 @@ from bothends.contexts import BatchContext, Context
 from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.runner_core import RunnerCore
-from bothends.handling.transactions.commands import Abandoned, Command, Commands, ExtraConnectionFailed, HandlerCall, Released
+from bothends.handling.running.runner_core import USING_CONNECTION, RunnerCore
+from bothends.handling.transactions.commands import Abandoned, Command, Commands, Control, ExtraConnectionFailed, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import Connection
 from bothends.stores.guard import Guard
@@ -46,14 +46,15 @@ class Runner(RunnerCore[Connection]):
             drive(self._end_loan(), make)
 
     def perform(self, command: Command) -> Any:
+        if command is Control.FENCE:
+            return self._check_fence()
         attached = self.attached
         if attached is not None and not self._must_borrow:
             attached.guard.note_thread()
             if isinstance(command, Sql):
                 return attached.connection.execute(command)
-            if isinstance(command, HandlerCall):
-                with self._add_log_fields(command.deliveries):
-                    return drive(self._call_handler_traced(command, attached), make)
+            if isinstance(command, USING_CONNECTION):
+                return drive(self._execute_on_connection(command, attached), make)
         return drive(self._execute_command(command), make)
 
     def _bind_guard(self, guard: Guard) -> None:

@@ -52,8 +52,10 @@ from bothends.stores.guard import Guard, Phase
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
 
-__all__ = ["RunnerCore"]
+__all__ = ["USING_CONNECTION", "RunnerCore"]
 
+USING_CONNECTION = (HandlerCall, Begin, Commit)
+"""The frequent commands, besides ``Sql``, that ``_execute_on_connection`` carries out."""
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
 
@@ -209,7 +211,7 @@ class RunnerCore(ConnectionOwner[K]):
         self, enter: Callable[[Delivery], Commands[None]], delivery: Delivery
     ) -> Calls[AttachedConnection[K]]:
         """Carries out ``ctx.begin()`` of a handler with ``effects=True``. Returns the connection of its transaction."""
-        yield from self._execute_command(Control.FENCE)  # before it waits for a connection
+        self._check_fence()  # before it waits for a connection
         attached = yield from self._acquire_for_commands()
         with attached.guard.allow_statements():
             yield partial(self._execute_commands, enter(delivery))
@@ -262,14 +264,17 @@ class RunnerCore(ConnectionOwner[K]):
 
     # Other commands
 
+    def _check_fence(self) -> bool:
+        """Carries out ``Control.FENCE``."""
+        if self.permit.may_begin():
+            return True
+        if not self.permit.may_commit():
+            raise Released("the partition was given up, or the process is stopping")
+        return False
+
     def _execute_command(self, command: Command) -> Calls[Any]:
-        """Carries out any command. ``perform`` has a shorter way for the frequent ones, while it has a connection."""
-        if command is Control.FENCE:
-            if self.permit.may_begin():
-                return True
-            if not self.permit.may_commit():
-                raise Released("the partition was given up, or the process is stopping")
-        elif isinstance(command, Pause):
+        """Carries out any command but ``Control.FENCE``, and gets a connection if it needs one."""
+        if isinstance(command, Pause):
             yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
         elif isinstance(command, Exclusive):

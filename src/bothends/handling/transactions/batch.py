@@ -77,7 +77,8 @@ class Batch(HandlerTransaction):
                 yield from self._try_transaction(part)
                 if part[0].effects and part[0].outcome is not None and self.config.batch_sizer.clock() > until_s:
                     break  # each has a transaction of its own, and the rest is untried
-            yield from execute_bookkeeping(self.marker.delete())
+            if self.marker.id is not None:
+                yield from execute_bookkeeping(self.marker.delete())
         except Released:
             yield Control.ROLLBACK
             yield from self.marker.delete()
@@ -112,8 +113,8 @@ class Batch(HandlerTransaction):
         yield Control.FENCE
         writes = PendingWrites()
         transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate(part, writes))
-        settled = {id(delivery) for delivery, _ in writes.outcomes}
-        runs = [d for d in part if id(d) not in settled and not self._settle_if_not_runnable(d, waiting, writes)]
+        settled = dict(writes.outcomes)
+        runs = [d for d in part if d not in settled and not self._settle_if_not_runnable(d, waiting, writes)]
         if self.config.consumer.sequenced:
             runs = yield from execute_bookkeeping(self._settle_out_of_sequence(runs, writes))
         left = yield from self.calls.call_all(runs, writes, self._record_success, self._passage)

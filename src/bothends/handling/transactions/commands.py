@@ -92,13 +92,13 @@ class Pause(NamedTuple):
     seconds: float
 
 
-class Begin(NamedTuple):
+class Begin(Struct):
     """Sends BEGIN together with the first statement of the transaction. The answer is that statement's result."""
 
     first: Sql
 
 
-class Commit(NamedTuple):
+class Commit(Struct):
     """Sends the commit check together with COMMIT. If the check fails, nothing is committed."""
 
     check: Sql

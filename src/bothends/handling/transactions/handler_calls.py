@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import chain
 from typing import TypeVar
 
 from bothends.core.batch_calls import grouped
@@ -118,8 +119,9 @@ class HandlerCalls:
             writes.rows_added = called.rows_added
             record_success(group, writes)
             ran += 1
-        yield from self._send_pipeline()
-        return [delivery for left in groups[ran:] for delivery in left]
+        if self.pipelined:
+            yield from self._send_pipeline()
+        return list(chain.from_iterable(groups[ran:]))
 
     def call(
         self,
@@ -199,8 +201,6 @@ class HandlerCalls:
 
     def _send_pipeline(self) -> Commands[None]:
         """Sends the writes that pipelined handlers have left, and waits for their results."""
-        if not self.pipelined:
-            return
         batch_sizer = self._config.batch_sizer
         began_s = batch_sizer.clock()
         sent: HandlerResult = yield SendPipeline(self.pipelined)

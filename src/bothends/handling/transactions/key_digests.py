@@ -15,7 +15,7 @@ def digest_keys(delivery: Delivery) -> bytes:
     record = delivery.record
     headers = dict(record.headers)
     keys = [headers.get(dead_letter_topic.KEY) if record.key is None else record.key]
-    if delivery.message is not None:
+    if delivery.message is not None and delivery.message.key != keys[0]:
         keys.append(delivery.message.key)
     topics = [record.origin.topic]
     if (origin := headers.get(dead_letter_topic.ORIGIN)) is not None:

@@ -62,7 +62,8 @@ class PendingWrites:
     def write(self, config: ConsumerConfig) -> Steps[None]:
         inbox = config.store.inbox
         consumer = config.consumer
-        yield from inbox.park(config.number, (), [block for _, block in self.blocks])
+        if self.blocks:
+            yield from inbox.park(config.number, (), [block for _, block in self.blocks])
         for dead, some in groupby(self.stored, key=itemgetter(1)):
             messages = [stored for _, _, stored in some]
             if dead:

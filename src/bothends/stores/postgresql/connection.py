@@ -119,17 +119,16 @@ def _is_amid(driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> 
     return bool(pgconn.pipeline_status) or pgconn.transaction_status == TransactionStatus.ACTIVE
 
 
-def _check(status: int) -> None:
-    if status == TransactionStatus.INTRANS:
-        return
+def _explain_no_commit(status: int) -> Exception:
+    """Returns the error for a connection that has no healthy transaction to commit."""
     if status == TransactionStatus.INERROR:
-        raise CommitRefused(
+        return CommitRefused(
             "the transaction had failed before COMMIT: the handler caught a database error and went on; let the error out, or "
             "run that statement in a savepoint"
         )
     if status == TransactionStatus.UNKNOWN:
-        raise psycopg.OperationalError("the connection was lost before COMMIT")
-    raise CommitRefused(f"no transaction to commit (connection is {TransactionStatus(status).name}): it was ended before")
+        return psycopg.OperationalError("the connection was lost before COMMIT")
+    return CommitRefused(f"no transaction to commit (connection is {TransactionStatus(status).name}): it was ended before")
 
 
 def _check_tag(tag: str | None) -> None:
@@ -228,7 +227,8 @@ class _Base:
 
     def _committing(self, checks: Sequence[Sql]) -> tuple[list[Sql], int]:
         """Returns the statements that commit, and the place of COMMIT among them. Raises CommitRefused."""
-        _check(self.driver.pgconn.transaction_status)
+        if (status := self.driver.pgconn.transaction_status) != TransactionStatus.INTRANS:
+            raise _explain_no_commit(status)
         if self.pooler is None:
             return [*checks, COMMIT], len(checks)
         before = [*self.pooler.before_commit(left_session_state=self._has_session_state()), *checks]
@@ -274,11 +274,10 @@ class _Base:
             raise
         return result
 
-    def _sending(self, statements: Sequence[Sql | Bound], place: int) -> Generator[Any, Any, Result]:
+    def _sending(self, statements: Sequence[Sql | Bound], place: int, text: str | None) -> Generator[Any, Any, Result]:
         """A handler that has left something in the session may also have deallocated the prepared statements."""
         guard = self._guard
         prepare = self.pooler is None and guard is not None and not guard.left_session_state
-        text = only.text if len(statements) == 1 and isinstance(only := statements[0], Sql) else None
         return self._round_trips.send(statements, place, prepare=prepare, query=text)
 
 
@@ -300,15 +299,15 @@ class PostgresqlConnection(_Base):
         if statement is RESET_ALL and (setup := self._setup()):
             return self._at_once([statement, *setup], 0)
         if self._round_trips.replaces_cursor(statement):
-            return self._at_once([statement])
+            return self._at_once([statement], text=statement.text)
         cursor = self._cursor
         cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = cursor.fetchall() if cursor.rownumber is not None else []
         return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1) -> Result:
+    def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1, text: str | None = None) -> Result:
         with self.driver.lock:
-            found: Result = self.driver.wait(self._sending(statements, place))
+            found: Result = self.driver.wait(self._sending(statements, place, text))
         return found
 
     def begin(self) -> None:
@@ -360,15 +359,15 @@ class PostgresqlAsyncConnection(_Base):
         if statement is RESET_ALL and (setup := self._setup()):
             return await self._at_once([statement, *setup], 0)
         if self._round_trips.replaces_cursor(statement):
-            return await self._at_once([statement])
+            return await self._at_once([statement], text=statement.text)
         cursor = self._cursor
         await cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = await cursor.fetchall() if cursor.rownumber is not None else []
         return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    async def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1) -> Result:
+    async def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1, text: str | None = None) -> Result:
         async with self.driver.lock:
-            found: Result = await self.driver.wait(self._sending(statements, place))
+            found: Result = await self.driver.wait(self._sending(statements, place, text))
         return found
 
     async def begin(self) -> None:

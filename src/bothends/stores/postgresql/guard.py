@@ -301,9 +301,9 @@ class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
 
     def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
-        if self._must_send_pipeline(gen):
+        if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             self._send_pipelined_writes()
-        if self._must_write_events_first(gen):
+        if self.phase is not Phase.FREE and self._must_write_events_first(gen):
             self.lock.release()  # the sender of a statement owns the lock, which ``write`` needs too
             try:
                 self.write()
@@ -356,9 +356,9 @@ class GuardedAsyncPsycopg(_PsycopgGuard, psycopg.AsyncConnection[Any]):
 
     async def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
-        if self._must_send_pipeline(gen):
+        if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             await self._send_pipelined_writes()
-        if self._must_write_events_first(gen):
+        if self.phase is not Phase.FREE and self._must_write_events_first(gen):
             self.lock.release()
             try:
                 await self.write()

@@ -12,6 +12,7 @@ from operator import attrgetter
 from typing import Any
 
 import msgspec
+from msgspec.structs import astuple
 
 from bothends.stores import meta
 from bothends.stores.common.inbox import InboxSteps
@@ -145,15 +146,14 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
     def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
         """Writes rows in the order of their key, so that two batches never wait for each other in a circle."""
         ordered = sorted(entries, key=attrgetter("id", "source"))
-        sources = [entry.source for entry in ordered]
-        ids = [entry.id for entry in ordered]
+        sources, ids, hashes = zip(*map(astuple, ordered), strict=True) if ordered else ((), (), ())
         result = yield Sql(
             self._admit,
             {
                 "consumer": consumer,
                 "sources": texts(sources),
                 "ids": texts(ids),
-                "hashes": byteas([e.hash for e in ordered]),
+                "hashes": byteas(hashes),
                 "lock_timeout": None if lock_timeout_ms is None else f"{lock_timeout_ms}ms",
                 "lease": f"{int(lease_s * 1000)}ms",
             },

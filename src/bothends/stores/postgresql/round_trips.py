@@ -24,8 +24,9 @@ from bothends.stores.steps import Result, Sql, numbered
 
 __all__ = ["RoundTrips", "result_of"]
 
-_GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
-_READABLE = int(Wait.R)
+_GOOD = (int(ExecStatus.TUPLES_OK), int(ExecStatus.COMMAND_OK))
+_READABLE, _SYNC = int(Wait.R), int(ExecStatus.PIPELINE_SYNC)
+_AUTO = (PyFormat.AUTO,)
 
 
 class _Context(NamedTuple):
@@ -83,16 +84,20 @@ class RoundTrips:
         With ``prepare``, recurring statements that have parameters are prepared. ``query`` is the text that the guard sees,
         which reads a variable of this name in every generator."""
         pgconn = self._driver.pgconn
+        names = self._driver._prepared._names
         requests: list[tuple[Any, Sequence[Any]]] = []
         for statement in statements:
             if isinstance(statement, Bound):
                 requests.append((pgconn.send_query_params, statement))
                 continue
+            if not statement.params:
+                requests.append((pgconn.send_query_params, (statement.text.encode(), None, None, None, self._result_format)))
+                continue
             text, params = numbered(statement if self.codec is None else fitted(statement, self.codec))
             transformer = self._transformer
-            values = transformer.dump_sequence(params, [PyFormat.AUTO] * len(params))
+            values = transformer.dump_sequence(params, _AUTO * len(params))
             encoded, types, formats = text.encode(), transformer.types, transformer.formats
-            if prepare and params and (name := (yield from self._find_prepared(_Query(encoded, types)))):
+            if prepare and (name := names.get((encoded, types)) or (yield from self._prepare_if_due(_Query(encoded, types)))):
                 requests.append((pgconn.send_query_prepared, (name, values, formats, self._result_format)))
             else:
                 requests.append((pgconn.send_query_params, (encoded, values, types, formats, self._result_format)))
@@ -100,14 +105,15 @@ class RoundTrips:
         result = result_of(self._transformer, answers[place])
         return result if self.codec is None else restored(result, self.codec)
 
-    def _find_prepared(self, query: _Query) -> Generator[Any, Any, bytes]:
-        """Returns the name under which a statement is prepared, or an empty one. The names are in psycopg's own cache, because
-        psycopg deallocates all prepared statements after a rollback, also after one to a handler's savepoint."""
+    def _prepare_if_due(self, query: _Query) -> Generator[Any, Any, bytes]:
+        """Counts a statement that is not prepared, and prepares it once it has recurred. Returns its name, or an empty one.
+
+        The names are in psycopg's own cache, because psycopg deallocates all prepared statements after a rollback, also after
+        one to a handler's savepoint."""
         driver = self._driver
         cache = driver._prepared
+        yield from cache.maintain_gen(driver)  # a deallocation that is still due must not hit the new name
         state, name = cache.get(query)
-        if state is not Prepare.YES:
-            yield from cache.maintain_gen(driver)  # a deallocation that is still due must not hit the new name
         if state is Prepare.SHOULD:
             yield from self._exchange([(driver.pgconn.send_prepare, (name, *query))])
         if cache.maybe_add_to_cache(query, state, name) is not None:
@@ -134,11 +140,11 @@ class RoundTrips:
                         pgconn.consume_input()
                 if (answer := pgconn.get_result()) is None:
                     raise psycopg.OperationalError("the connection was lost before the server's answer")
-                if answer.status == ExecStatus.PIPELINE_SYNC:
+                if (status := answer.status) == _SYNC:
                     break
                 # Outside a transaction the commit follows the last answer, and adds one if it fails.
                 answers.append(answer)
-                if failed is None and answer.status not in _GOOD:
+                if status not in _GOOD and failed is None:
                     failed = answer
                 pgconn.get_result()  # returns at once, with the None that ends each statement's results
         except psycopg.OperationalError:
