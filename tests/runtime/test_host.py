@@ -172,18 +172,37 @@ def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
     assert desk.sql(f"{handled} where service = :name group by c.id", name=desk.service.name) == [(4,), (4,)]
 
 
+def send_manifest(broker: Broker, number: int, began: float, ids: Sequence[str] = ()) -> None:
+    pages = [msgspec.Raw(msgspec.json.encode([began, {"order.placed": ids}]))] if ids else []
+    manifest = manifests.Manifest(
+        "orders", TOPIC, "outbox", "e", number, began=began, until=began + number, sent=0.0, pages=pages
+    )
+    publisher = broker.publisher("test")
+    publisher.send(1, [Outgoing(manifests.topic_for(TOPIC), None, msgspec.json.encode(manifest), [])])
+    until(lambda: publisher.poll(0.0))
+    publisher.close(0.0)
+
+
+def test_a_manifest_is_stored_for_comparing_only_if_an_event_has_not_arrived(desk: Desk, broker: Broker) -> None:
+    def has_stored(number: int, ids: Sequence[str]) -> bool:
+        store.statements.clear()
+        send_manifest(broker, number, began, ids)
+        until(lambda: desk.sql(f"select number from bothends.sources {ours}", name=desk.service.name) == [(number,)] * 2)
+        return any(text.startswith('insert into "bothends".manifests') for text in store.statements)
+
+    began, ours = time.time() - 10, "where consumer in (select id from bothends.consumers where service = :name)"
+    broker.create_topic(manifests.topic_for(TOPIC), 1)
+    with simulated_process(desk, broker, 2) as store:
+        publish(broker, desk, [("1", "a"), ("2", "a")])
+        until(lambda: len(desk.sql(f"select 1 from bothends.inbox {ours}", name=desk.service.name)) == 4)
+        assert [has_stored(1, []), has_stored(2, ["1"]), has_stored(3, ["2", "lost"])] == [False, False, True]
+
+
 def test_the_manifests_of_a_quiet_topic_cost_the_same_however_many_consumers_a_process_has(desk: Desk, broker: Broker) -> None:
     topic, began, numbers = manifests.topic_for(TOPIC), time.time() - 10, iter(range(1, 100))
 
     def heartbeat() -> None:
-        number = next(numbers)
-        manifest = manifests.Manifest(
-            "shop", TOPIC, "outbox", "e", number, began=began, until=began + number, sent=0.0, pages=[]
-        )
-        publisher = broker.publisher("test")
-        publisher.send(1, [Outgoing(topic, None, msgspec.json.encode(manifest), [])])
-        until(lambda: publisher.poll(0.0))
-        publisher.close(0.0)
+        send_manifest(broker, next(numbers), began)
 
     broker.create_topic(topic, 1)
     with simulated_process(desk, broker, 30) as store:

@@ -28,6 +28,8 @@ __all__ = ["PENDING_MAX", "ManifestReader"]
 PENDING_MAX = 5_000
 """Manifests that wait for a consumer in its database. Further ones wait at the broker."""
 _POLL_MAX = 20
+_EVENTS_TOGETHER_MAX = 200
+"""Events in the fetched manifests up to which these wait to be stored together with those of other consumers."""
 _SLOW_S = 5.0
 _REFUSED_S = 86_400.0
 """Seconds for which a record that is no manifest is a warning."""
@@ -68,7 +70,7 @@ class ManifestReader:
         self._comparison: InboxComparison  # set in ``begin``
         self._connection: Connection  # set in ``compare``
         self._young_since = self._round_at = 0.0
-        self._idle_count = 0
+        self._idle_count = self._events_together_max = 0
         self._warned_at = -outages.AGAIN_S
 
     def schedule_look(self, wait_s: float, now: float | None = None) -> None:
@@ -102,6 +104,8 @@ class ManifestReader:
             progress = LogProgress(broker, self.group, listed, reported_s)
         else:
             progress = QueueProgress(queues, self.group, listed, self._keeps_up, quiet_s)
+        # On queues only a comparison tells that events still come, so no manifest with events may pass it by.
+        self._events_together_max = _EVENTS_TOGETHER_MAX if progress.has_positions else 0
         self._comparison = InboxComparison(self._consumer, self.consumer_id, self.name, self._store, progress)
         if topics:
             self._subscription = broker.subscribe(
@@ -188,21 +192,35 @@ class ManifestReader:
         else:
             self.fetched += records
 
-    def heartbeats(self) -> list[Manifest] | None:
-        """Returns the fetched manifests, if they are few and none lists an event."""
-        found = []
-        for record in self.fetched:
-            try:
-                manifest, pages = self._decode_manifest(record)
-            except ValueError:
-                return None
-            if pages or manifest.again:
-                return None
-            found.append(manifest)
-        return found if len(found) < _POLL_MAX else None
+    def small_manifests(self) -> list[tuple[Manifest, list[Page]]] | None:
+        """Returns the fetched manifests, if they are few, list few events, and none was sent again."""
+        try:
+            found = [self._decode_manifest(record) for record in self.fetched]
+        except ValueError:
+            return None
+        is_small = len(found) < _POLL_MAX and sum(manifests.count_of(pages) for _, pages in found) <= self._events_together_max
+        return found if is_small and not any(manifest.again for manifest, _ in found) else None
+
+    def complete_manifests(self, connection: Connection) -> list[Manifest] | None:
+        """Returns the fetched manifests, if they are small and all their events have arrived. Then nothing is left to compare,
+        and they can be stored like manifests without events."""
+        if (found := self.small_manifests()) is None:
+            return None
+        try:
+            for manifest, pages in found:
+                ids = [id for _, by_type in pages for some in by_type.values() for id in some]
+                lookup = received_manifests.absent(self._store.admin, self.consumer_id, manifest.source, ids)
+                if ids and len(run(lookup, connection)) > 0:
+                    return None
+        except Exception as error:
+            if not (sqlstate_of(error) or "").startswith(_UNFIT):
+                raise
+            return None  # ``receive`` skips the record, and warns
+        return [manifest for manifest, _ in found]
 
     def receive(self, connection: Connection) -> None:
-        self.has_open = self.has_open or self.heartbeats() is None
+        found = self.small_manifests()
+        self.has_open = self.has_open or found is None or any(pages for _, pages in found)
         self._store_records(connection, self.fetched)
         self.acknowledge()
 

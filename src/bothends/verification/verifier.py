@@ -32,6 +32,8 @@ ROUND_S, QUIET_S = 2.0, 75.0
 LOOK_S, LOOK_MAX_S = 2.0, 30.0
 """Seconds until the broker is asked for manifests: at first, and at most."""
 _CHECKED_S, _POLL_S, _CLOSE_S = 10.0, 0.2, 2.0
+_REST_EACH_S, _REST_MAX_S = 0.025, 0.8
+"""Seconds between two polls of all subscriptions: more for each further one, and at most. Polls keep them in their groups."""
 _OPEN_ROUNDS = 5
 """Rounds between two looks for manifests that other processes have stored."""
 _YOUNG_LOG_S, _YOUNG_QUEUE_S = 3_600.0, 60.0
@@ -55,6 +57,8 @@ class Verifier:
         """By topic, when the broker was last asked, and its answer."""
         self._checked_at = self._open_at = 0.0
         self._store_at = math.inf
+        self._has_more = False
+        """Whether the last polls may have left manifests with the broker."""
 
     def add(self, worker: Worker, *, create: bool = False) -> None:
         """Must be called before ``run``."""
@@ -88,10 +92,11 @@ class Verifier:
             self._close()
 
     def _pause_s(self) -> float:
-        """Polls do the waiting, if there is a subscription."""
+        """If there is a subscription, the last poll waits too."""
         serving = self._active_readers()
-        if any(reader.topics for reader in serving):
-            return 0.0
+        if subscribed := sum(bool(reader.topics) for reader in serving):
+            is_busy = self._has_more or any(reader.must_compare() for reader in serving)
+            return 0.0 if is_busy else min(_REST_MAX_S, _REST_EACH_S * (subscribed - 1))
         return max(0.0, min([ROUND_S] * bool(serving) + [reader.look_at - time.monotonic() for reader in self._readers]))
 
     def _active_readers(self) -> list[ManifestReader]:
@@ -177,14 +182,14 @@ class Verifier:
     def _read_and_compare(self, stop: threading.Event) -> None:
         """Waits once at most, in the last poll: on queues, quiet time counts only between rounds that follow closely."""
         subscribed = [reader for reader in self._active_readers() if reader.topics]
-        wait_s = _POLL_S
+        self._has_more = False
         for reader in subscribed:
             with self._restart_on_error([reader]):
-                reader.poll(wait_s if reader is subscribed[-1] else 0.0)
-                if reader.fetched and (len(subscribed) == 1 or reader.heartbeats() is None):
+                reader.poll(_POLL_S if reader is subscribed[-1] and not self._has_more else 0.0)
+                if reader.fetched and (len(subscribed) == 1 or reader.small_manifests() is None):
                     reader.receive(self._get_connection())
-                    wait_s = 0.0
-        self._receive_heartbeats()
+                    self._has_more = True
+        self._receive_together()
         for reader in self._active_readers():
             if reader.must_compare() and not stop.is_set():
                 with self._restart_on_error([reader]):
@@ -193,16 +198,20 @@ class Verifier:
             with self._restart_on_error(assigned):
                 self._sync_with_database(assigned)
 
-    def _receive_heartbeats(self) -> None:
-        """A quiet topic's empty manifests wait for a round, and are stored together."""
+    def _receive_together(self) -> None:
+        """Small manifests wait for a round. Those that leave nothing to compare are then stored together."""
         waiting = [reader for reader in self._readers if reader.fetched]
         self._store_at = min(self._store_at, time.monotonic() + ROUND_S) if waiting else math.inf
         if time.monotonic() < self._store_at:
             return
         self._store_at = math.inf
+        received = {}
+        for reader in waiting:
+            with self._restart_on_error([reader]):
+                if (complete := reader.complete_manifests(self._get_connection())) is not None:
+                    received[reader.consumer_id] = complete
         stored = set[int]()
         with self._restart_on_error(waiting):
-            received = {reader.consumer_id: reader.heartbeats() or [] for reader in waiting}
             stored = in_transaction(self._get_connection(), partial(self._store.hosts.receive_heartbeats, received))
         for reader in waiting:
             with self._restart_on_error([reader]):

@@ -166,7 +166,7 @@ class HostSteps:
         return {id for (id,) in found.rows}
 
     def receive_heartbeats(self, received: Mapping[int, Sequence[Manifest]]) -> Steps[set[int]]:
-        """Inside. Does what ``verifying.receive`` does with manifests that list no event, and returns the consumers for which
-        it did. The caller stores those of the others one by one."""
+        """Inside. Does what ``verifying.receive`` does with manifests that leave no event to compare, and returns the consumers
+        for which it did. The caller stores those of the others one by one."""
         yield from ()
         return set()
