@@ -10,21 +10,18 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from bench.deliveries import COMMIT, name_of
 from bench.figures import figure, goal, ratios, report
 from bench.replicas import Shape, fresh_site
 from bench.worker import code_of
 
 __all__ = ["measure"]
 
-COMMIT = "e8477134"
-"""The last one in which each consumer had connections of its own."""
 ROUNDS = 20
 FULL, QUICK = (10_000, 80), (300, 10)
 """Events of a round: in the backlog, and one at a time."""
 RATE = 40
 """Single events a second: so few that the worker waits for each."""
-_TICK_S = 0.01
-"""The step in which the system counts processor time. A relay may need less for a quick round."""
 _LIFE = 4
 """Rounds after which both are started anew. Two processes of one program differ by some percent for as long as they live."""
 
@@ -66,13 +63,13 @@ def measure(rounds: int | None = None, quick: bool = False, against: str | None 
         "later_ms": figure([now - before for now, before in zip(late_ms["now"], late_ms["before"], strict=True)], "ms", 2),
     }
     return report(
-        "Against an older commit",
+        "A backlog, against an older version",
         """Each commit runs `bothends work` with one consumer and default settings, and a relay that reads the log, with
         PostgreSQL as the broker. The handler inserts a row. They take turns, in reversed order each round. A turn is a backlog,
         over which the processor time of worker and relay is read, each with its supervisor, and then single events, each timed
         from the return of its COMMIT to the begin of its handler.""",
         "The processor time of the server.",
-        setting={"rounds": rounds, "against": against, "events": events, "singles": singles, "rate_per_s": RATE},
+        setting={"rounds": rounds, "against": name_of(against), "events": events, "singles": singles, "rate_per_s": RATE},
         figures=figures,
         goals=[
             goal("processor time of an event", figures["cpu_ratio"], "at most", 1.1),
@@ -94,7 +91,7 @@ def _contender(code: Path | None, events: int, singles: int) -> Iterator[Callabl
             site.add(events)
             site.drain()
             worker_us = 1e6 * (worker.cpu_s() - before_s[0]) / events
-            relay_us = 1e6 * max(relay.cpu_s() - before_s[1], _TICK_S) / events
+            relay_us = 1e6 * (relay.cpu_s() - before_s[1]) / events
             committed = site.add(singles, RATE)
             site.drain()
             began = site.ask(f"select id, at from done where id >= {min(committed)}")

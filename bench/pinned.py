@@ -15,7 +15,7 @@ from bench import places
 from bench.children import Child, child, until
 from bench.figures import figure, goal, percentile, ratios, report
 from bench.latency import LANES, PRODUCERS, produce
-from bench.timing import CLAIM, LEASE, SETTLE, TICK_S, cpu_s
+from bench.timing import CLAIM, LEASE, SETTLE, cpu_s
 from bothends.core.relay_rules import EVERY_LANE, Stream
 from bothends.stores import open_store
 from bothends.stores.steps import run
@@ -43,6 +43,8 @@ _COLUMNS = (
     "relays_dead",
     "load",
 )
+_LEAST_CPU_S = 0.01
+"""A window counts for at least so much processor time, since others are divided by it."""
 
 
 @dataclass
@@ -259,11 +261,11 @@ def _columns(
     pairs = list(zip(found.windows, found.windows[1:], strict=False))
     columns = found.columns
     columns["claim_cpu_us"] = [
-        round(max(TICK_S, b.backend_cpu_s - a.backend_cpu_s) / max(1, len(part)) * 1e6, 1)
+        round(max(_LEAST_CPU_S, b.backend_cpu_s - a.backend_cpu_s) / max(1, len(part)) * 1e6, 1)
         for (a, b), part in zip(pairs, claims, strict=True)
     ]
     columns["relay_cpu_us"] = [
-        round(max(TICK_S, b.relay_cpu_s - a.relay_cpu_s) / max(1, len(part)) * 1e6, 1)
+        round(max(_LEAST_CPU_S, b.relay_cpu_s - a.relay_cpu_s) / max(1, len(part)) * 1e6, 1)
         for (a, b), part in zip(pairs, events, strict=True)
     ]
     columns["s"] = [round(b.at - edges[0], 1) for _, b in pairs]

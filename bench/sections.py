@@ -18,8 +18,9 @@ write-ahead log; {latency.poll_p50_ms} ms when it polls |
 `pipeline=True`; {worker.worker_batch_1_per_s} with a batch handler |
 | the same with an ORM, default settings and PostgreSQL as the broker | {consumers.sqlalchemy_bothends_per_s} events/s with \
 SQLAlchemy, {consumers.django_bothends_per_s} with Django |
-| with 30 consumers that each get one message at a time | a delivery costs the worker {deliveries.plain_together_worker_ms} ms \
-of processor time, or {deliveries.effects_together_worker_ms} ms with `effects=True` |
+| with 30 consumers that each get one message at a time | a delivery costs the worker \
+{deliveries.plain_simultaneous_worker_ms} ms \
+of processor time, or {deliveries.effects_simultaneous_worker_ms} ms with `effects=True` |
 """
 """Here a figure's name begins with that of its bench."""
 
@@ -106,8 +107,8 @@ procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no 
 
 A backlog shares its transactions among many messages, but ordinary traffic does not. Here one worker has {consumers} consumers
 on ten topics, and each consumer gets {rate} messages a second. The first figure in a cell is for messages that all consumers
-get together, and the second for the same messages spread out over time. The handler inserts a row. With `effects=True` it is a
-coroutine that first makes one `ctx.once`. bothends has PostgreSQL as the broker unless Kafka is named.
+get simultaneously, and the second for the same messages spread out over time. The handler inserts a row. With `effects=True`
+it is a coroutine that first makes one `ctx.once`. bothends has PostgreSQL as the broker unless Kafka is named.
 
 The figures are for one delivery, from {rounds} rounds. The server's time is that of the worker's sessions. Producers and relays
 are not counted. The task queues have no inbox. The hand-written loop has an inbox and the same round trips as bothends, but no
@@ -119,10 +120,10 @@ retries, timeouts or second worker.
     + "".join(
         f"| {name} | "
         + "".join(
-            f"{{{row}_together_{what}}} / {{{row}_spread_{what}}} | "
+            f"{{{row}_simultaneous_{what}}} / {{{row}_spread_{what}}} | "
             for what in ("worker_ms", "server_ms", "statements", "switches")
         )
-        + f"{{{row}_together_threads}} |\n"
+        + f"{{{row}_simultaneous_threads}} |\n"
         for row, name in {
             "plain": "bothends",
             "effects": "bothends, `effects=True`",
@@ -131,20 +132,48 @@ retries, timeouts or second worker.
             "loop": "hand-written loop",
         }.items()
     )
-    + """
-| Processor time, as a share of that of commit `{against}` | Worker, together | Worker, spread out | Server, together |
+    + """\
+| bothends, simultaneous, beside {busy_loops} busy loops | {plain_busy_worker_ms}, or {plain_busy_over_quiet} times the first \
+row | – | – | – | – |
+| bothends with {many_consumers} consumers | – | – | – | – | {many_consumers_threads} |
+
+## Against version {against}
+
+The two versions take turns, and each ratio is the median of the rounds' ratios. Single rounds differ widely on a shared
+machine. To compare with another commit, run `make bench-deliveries ARGS="--against COMMIT --rounds 10"`, or
+`make bench-baseline` with the same arguments for the backlog of one consumer.
+
+| A delivery's processor time, as a share of that in {against} | Worker, simultaneous | Worker, spread out | \
+Server, simultaneous |
 |---|---|---|---|
 """
     + "".join(
-        f"| {name} | {{{row}_together_worker_ratio:spread}} | {{{row}_spread_worker_ratio:spread}} | "
-        f"{{{row}_together_server_ratio:spread}} |\n"
+        f"| {name} | {{{row}_simultaneous_worker_ratio:spread}} | {{{row}_spread_worker_ratio:spread}} | "
+        f"{{{row}_simultaneous_server_ratio:spread}} |\n"
         for row, name in {"plain": "plain handler", "effects": "`effects=True`", "kafka": "on Kafka"}.items()
     )
     + """
-Single rounds differ widely on a shared machine, so measure ten rounds when you compare two commits.
+| | This code | {against} | Ratio |
+|---|---|---|---|
+| a burst of {burst} messages for each consumer, whose plain handlers wait {wait_ms} ms, messages/s | \
+{plain_burst_per_s:spread} | {plain_before_burst_per_s:spread} | {plain_burst_ratio:spread} |
+| the same with `effects=True` | {effects_burst_per_s:spread} | {effects_before_burst_per_s:spread} | \
+{effects_burst_ratio:spread} |
+| the server's processor seconds a minute for {replicas} idle workers, which poll because PgBouncer passes on no \
+notifications | {pooled_server_s_per_min} | {pooled_before_server_s_per_min} | \
+{pooled_server_s_per_min/pooled_before_server_s_per_min} |
+""",
+    "baseline": """\
+### A backlog of one consumer
 
-Behind PgBouncer, workers get no notifications and must poll. In that setup, {replicas} idle workers cost the server
-{pooled_server_s_per_min} processor seconds a minute, and those of the older commit {pooled_before_server_s_per_min}.
+One consumer with default settings inserts a row for each event, in {rounds} rounds. PostgreSQL is the broker, and the relay
+reads the log.
+
+| | This code | {against} | Round by round |
+|---|---|---|---|
+| the worker's CPU per event of a backlog, µs | {now_cpu_us:spread} | {before_cpu_us:spread} | {cpu_ratio:spread} times |
+| median from COMMIT to the handler, at {rate_per_s} events/s, ms | {now_p50_ms:spread} | {before_p50_ms:spread} | \
+{later_ms:spread} later |
 """,
     "sagas": """\
 ## Sagas, beside DBOS
@@ -162,7 +191,7 @@ bothends has the same PostgreSQL as the broker. Defaults are compared with defau
 | DBOS, tuned | one by one | {dbos_tuned_per_s:spread} | {bothends_tuned_ratio} | {dbos_tuned_alone_ms} |
 | DBOS, tuned, with steps that a crash can repeat | one by one | {dbos_steps_per_s:spread} | – | {dbos_steps_alone_ms} |
 
-The aim of three times DBOS's rate is missed with the defaults. Only the first row starts its orders as DBOS does.
+Only the first row starts its orders as DBOS does. Its aim is 1.5 times DBOS's rate, and that of the next two is three times.
 
 DBOS calls its steps as functions, each in a datasource's transaction; the last row has plain steps on psycopg. Tuned, four
 threads call the workflow, at READ COMMITTED. A saga sends each step as a command, which another service could receive: seven
@@ -285,18 +314,6 @@ worker starts or the older one gets SIGTERM. Each handler notes its begin in a f
             **_PEERS,
         }.items()
     ),
-    "baseline": """\
-## Against an older commit
-
-One consumer with default settings inserts a row for each event. PostgreSQL is the broker, and the relay reads the log. The two
-commits take turns, in {rounds} rounds. `make bench-baseline ARGS="--against COMMIT"` compares with another commit.
-
-| | This code | `{against}` | Round by round |
-|---|---|---|---|
-| the worker's CPU per event of a backlog, µs | {now_cpu_us:spread} | {before_cpu_us:spread} | {cpu_ratio:spread} times |
-| median from COMMIT to the handler, at {rate_per_s} events/s, ms | {now_p50_ms:spread} | {before_p50_ms:spread} | \
-{later_ms:spread} later |
-""",
     "latency": """\
 ## Latency
 

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Generator
-from pathlib import Path
 from typing import Any
 
-__all__ = ["CLAIM", "LEASE", "SETTLE", "TICK_S", "TimedStore", "cpu_s"]
+__all__ = ["CLAIM", "LEASE", "SETTLE", "TimedStore", "cpu_s"]
 
 CLAIM, SETTLE, LEASE = "fetch", "settle", "renew_and_survey"
 """Steps that are timed: a page of the outbox, storing the cursor, renewing the lease."""
-TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
 
 class TimedStore:
@@ -57,9 +54,8 @@ class _Timed:
 
 
 def cpu_s(pid: int) -> float:
-    """Seconds that a process of this machine has run, in steps of ``TICK_S``; 0 for one that is gone."""
+    """Seconds that a process of this machine has run; 0 for one that is gone. Unlike those in /proc, they are not rounded."""
     try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return time.clock_gettime(~pid << 3 | 2)  # the result of clock_getcpuclockid(pid) on Linux
     except OSError:
         return 0.0
-    return (int(fields[11]) + int(fields[12])) * TICK_S

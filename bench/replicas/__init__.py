@@ -23,6 +23,7 @@ from bench.children import ROOT, WAIT_S
 from bench.peers import fetching
 from bench.replicas.shape import DONE, Shape
 from bench.replicas.wire import Wire, wire
+from bench.timing import cpu_s
 from bothends.brokers import open_broker
 
 __all__ = ["LOOP", "PEERS", "Burst", "Idle", "Replica", "Shape", "Site", "fresh_site", "idle_use", "site", "versions"]
@@ -30,7 +31,7 @@ __all__ = ["LOOP", "PEERS", "Burst", "Idle", "Replica", "Shape", "Site", "fresh_
 PEERS = ("procrastinate", "pgqueuer")
 LOOP = "loop"
 """The hand-written worker."""
-_OTHERS = (*PEERS, LOOP)
+_NOT_BOTHENDS = (*PEERS, LOOP)
 _PINS = ROOT / "bench" / "consumers" / "peers.txt"
 _LOOK_S = 0.05
 
@@ -80,7 +81,7 @@ class Replica(NamedTuple):
         return found
 
     def cpu_s(self) -> float:
-        return self.total(lambda process: sum(process.cpu_times()[:2]))
+        return self.total(lambda process: cpu_s(process.pid))
 
     def threads(self) -> int:
         return int(self.total(lambda process: process.num_threads()))
@@ -101,12 +102,12 @@ class Replica(NamedTuple):
 def idle_use(replicas: Sequence[Replica], settle_s: float, seconds: float) -> list[Idle]:
     """Lets counted replicas settle, and then watches them."""
     time.sleep(settle_s)
-    began, cpu_s, found = time.monotonic(), [one.cpu_s() for one in replicas], []
+    began, used_s, found = time.monotonic(), [one.cpu_s() for one in replicas], []
     wires = [one.wire for one in replicas if one.wire is not None]
     for counting in wires:
         counting.reset()
     time.sleep(seconds)
-    for one, counting, before_s in zip(replicas, wires, cpu_s, strict=True):
+    for one, counting, before_s in zip(replicas, wires, used_s, strict=True):
         sent, cpu_ms = Counter(dict(counting.statements)), 1000 * (one.cpu_s() - before_s)
         minutes = (time.monotonic() - began) / 60
         rates = sent.total() / minutes, cpu_ms / minutes
@@ -154,7 +155,7 @@ class Site:
     def start(self, verb: str = "work", *, counted: bool = False, waits: bool = True, **settings: object) -> Replica:
         """Starts a worker, or with the verb ``relay`` a relay, and ``waits`` until it is ready."""
         through = self._stack.enter_context(wire(self._url)) if counted else None
-        module = f"bench.replicas.with_{self.contender}" if self.contender in _OTHERS else "bothends"
+        module = f"bench.replicas.with_{self.contender}" if self.contender in _NOT_BOTHENDS else "bothends"
         log = self.folder / f"{verb}-{len(self.replicas)}.log"
         with log.open("w") as output:
             process = psutil.Popen(
@@ -179,7 +180,7 @@ class Site:
         self._stopped.append(replica)
 
     def start_relay(self) -> None:
-        if self.contender not in _OTHERS:
+        if self.contender not in _NOT_BOTHENDS:
             self.start("relay")
 
     def add(self, count: int, rate: int | None = None) -> dict[int, float]:
@@ -188,10 +189,10 @@ class Site:
         said = self.call(f"bench.replicas.with_{self.contender}", "add", first, count, *[rate] * bool(rate))
         return dict(enumerate(json.loads(said), first)) if rate else {}
 
-    def pace(self, count: int, traffic: str) -> None:
+    def add_singly(self, count: int, traffic: str) -> None:
         """Gives each consumer so many messages, one at a time."""
         first, self._added = self._added, self._added + count
-        self.call(f"bench.replicas.with_{self.contender}", "pace", first, count, traffic)
+        self.call(f"bench.replicas.with_{self.contender}", "add-singly", first, count, traffic)
 
     def ask(self, query: str) -> list[tuple[Any, ...]]:
         return self.database.execute(query.encode()).fetchall()
@@ -257,7 +258,7 @@ def site(contender: str, shape: Shape, url: str, broker: str | None = None, code
                 stack.callback(opened.delete_topic, topic)
         made = Site(contender, shape, url, broker, code, stack)
         made.database.execute(DONE)
-        if contender in _OTHERS:
+        if contender in _NOT_BOTHENDS:
             made.call(f"bench.replicas.with_{contender}", "install")
         else:
             made.call("bothends", "schema", "apply")
@@ -270,7 +271,7 @@ def fresh_site(contender: str, shape: Shape, code: Path | None = None) -> Iterat
     """The same in a database of its own. A contender such as ``kafka`` is bothends with that broker."""
     with tempfile.TemporaryDirectory(prefix="be-") as folder, places.database(tables=False) as url:
         broker = None
-        if contender not in ("bothends", *_OTHERS):
+        if contender not in ("bothends", *_NOT_BOTHENDS):
             broker = f"embedded:///{folder}/events.db" if contender == "embedded" else places.service_url(contender)
         with site("bothends" if broker else contender, shape, url, broker, code) as made:
             yield made

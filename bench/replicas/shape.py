@@ -10,7 +10,19 @@ import time
 from collections.abc import Container, Iterator
 from typing import Literal, NamedTuple
 
-__all__ = ["DONE", "INSERT", "RATE", "TRAFFICS", "Shape", "database", "given", "note", "paced", "say_ready", "wait_outside"]
+__all__ = [
+    "DONE",
+    "INSERT",
+    "RATE",
+    "TRAFFICS",
+    "Shape",
+    "database",
+    "given",
+    "note",
+    "single_messages",
+    "say_ready",
+    "wait_outside",
+]
 
 DONE = "create table done (consumer int not null, id int not null, at double precision not null)"
 INSERT = "insert into done values (%s, %s, %s)"
@@ -20,7 +32,7 @@ THREADS = 4
 """What a consumer of bothends runs at once by default. The peers get as much for each consumer."""
 RATE = 2
 """Messages a second for each consumer, when they come one at a time."""
-TRAFFICS = ("together", "spread")
+TRAFFICS = ("simultaneous", "spread")
 """All topics get their message in one transaction, or one topic after the other."""
 
 
@@ -55,10 +67,10 @@ def database() -> str:
     return os.environ["BENCH_DATABASE"]
 
 
-def paced(first: str, count: str, traffic: str) -> Iterator[tuple[int, list[int]]]:
-    """Yields each id with the numbers of the topics that must get it now. Takes the arguments of the verb ``pace``."""
+def single_messages(first: str, count: str, traffic: str) -> Iterator[tuple[int, list[int]]]:
+    """Yields each id with the numbers of the topics that must get it now. Takes the arguments of the verb ``add-singly``."""
     topics = list(range(len(given().topics)))
-    groups = [topics] if traffic == "together" else [[topic] for topic in topics]
+    groups = [topics] if traffic == "simultaneous" else [[topic] for topic in topics]
     due = time.monotonic()
     for id in range(int(first), int(first) + int(count)):
         for group in groups:

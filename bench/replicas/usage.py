@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
-__all__ = ["context_switches", "increase", "ports_of", "processor_s"]
+from bench.timing import cpu_s
+
+__all__ = ["context_switches", "cpu_s_by_pid", "increase", "ports_of"]
 
 
-def processor_s(pids: Iterable[int]) -> dict[int, float]:
-    """Returns the processor time of each process that still lives. The figures in /proc are rounded to 10 ms, and these are
-    not."""
-    found = {}
-    for pid in pids:
-        with suppress(OSError):
-            found[pid] = time.clock_gettime(~pid << 3 | 2)  # the result of clock_getcpuclockid(pid) on Linux
-    return found
+def cpu_s_by_pid(pids: Iterable[int]) -> dict[int, float]:
+    """Returns the processor time of each process that still lives."""
+    return {pid: seconds for pid in pids if (seconds := cpu_s(pid))}
 
 
 def context_switches(pids: Iterable[int]) -> dict[int, float]:

@@ -1,7 +1,7 @@
 """bothends: the application of `bothends work`. It uses only public names, so that older commits run it too.
 
 ``add FIRST COUNT [RATE]`` gives each consumer so many events. With a rate it prints when each COMMIT returned.
-``pace FIRST COUNT TRAFFIC`` gives them one at a time.
+``add-singly FIRST COUNT TRAFFIC`` gives them one at a time.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 import psycopg
 
-from bench.replicas.shape import INSERT, database, given, note, paced, wait_outside
+from bench.replicas.shape import INSERT, database, given, note, single_messages, wait_outside
 from bothends import Service, event
 
 shape = given()
@@ -64,15 +64,15 @@ def add(first: int, count: int, rate: int = 0) -> None:
     print(json.dumps(committed))
 
 
-def pace(*words: str) -> None:
+def add_singly(*words: str) -> None:
     with psycopg.connect(database()) as connection:
-        for id, topics in paced(*words):
+        for id, topics in single_messages(*words):
             service.outbox.add_many(connection, [(Task(id), {"topic": shape.topics[number]}) for number in topics])
             connection.commit()
 
 
 if __name__ == "__main__":
-    if sys.argv[1] == "pace":
-        pace(*sys.argv[2:])
+    if sys.argv[1] == "add-singly":
+        add_singly(*sys.argv[2:])
     else:
         add(*map(int, sys.argv[2:]))

@@ -1,7 +1,7 @@
 """The limit: a hand-written worker with one thread, and the round trips of bothends for each delivery.
 
 It writes a start marker and an inbox row, and stores its position. It has no retries, no timeouts and no second worker, and
-relies on there being one producer. Verbs: install, pace FIRST COUNT TRAFFIC, work.
+relies on there being one producer. Verbs: install, add-singly FIRST COUNT TRAFFIC, work.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 import psycopg
 
-from bench.replicas.shape import INSERT, database, given, paced, say_ready
+from bench.replicas.shape import INSERT, database, given, say_ready, single_messages
 
 _TABLES = """
     create table messages (position bigserial primary key, topic int not null, id int not null);
@@ -52,8 +52,8 @@ def main(verb: str, *words: str) -> None:
     with psycopg.connect(database(), autocommit=True) as connection:
         if verb == "install":
             connection.execute(_TABLES)
-        elif verb == "pace":
-            for id, topics in paced(*words):
+        elif verb == "add-singly":
+            for id, topics in single_messages(*words):
                 with connection.transaction():
                     connection.execute("insert into messages (topic, id) select unnest(%s::int[]), %s", [topics, id])
                     connection.execute("notify messages")

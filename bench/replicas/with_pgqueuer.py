@@ -1,6 +1,6 @@
 """pgqueuer: an entrypoint for each consumer, and a pool of up to eight for handlers.
 
-Verbs: install, add FIRST COUNT, pace FIRST COUNT TRAFFIC, work.
+Verbs: install, add FIRST COUNT, add-singly FIRST COUNT TRAFFIC, work.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import asyncpg
 import uvloop
 from pgqueuer import AsyncpgDriver, Queries, QueueManager
 
-from bench.replicas.shape import database, given, paced, say_ready, wait_outside
+from bench.replicas.shape import database, given, say_ready, single_messages, wait_outside
 
 
 async def main(verb: str, *words: str) -> None:
@@ -28,8 +28,8 @@ async def main(verb: str, *words: str) -> None:
     elif verb == "add":
         first, count = map(int, words)
         await enqueue([(number, id) for id in range(first, first + count) for number in range(shape.consumers)])
-    elif verb == "pace":
-        for id, topics in paced(*words):
+    elif verb == "add-singly":
+        for id, topics in single_messages(*words):
             await enqueue([(number, id) for number in shape.consumers_of(topics)])
     else:
         manager, pool = QueueManager(queries), await asyncpg.create_pool(database(), min_size=0, max_size=8)

@@ -1,6 +1,6 @@
 """procrastinate: one worker with a task for each consumer, and a pool of up to eight.
 
-Verbs: install, add FIRST COUNT, pace FIRST COUNT TRAFFIC, work.
+Verbs: install, add FIRST COUNT, add-singly FIRST COUNT TRAFFIC, work.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import sys
 import procrastinate
 import uvloop
 
-from bench.replicas.shape import database, given, paced, say_ready, wait_outside
+from bench.replicas.shape import database, given, say_ready, single_messages, wait_outside
 
 
 async def main(verb: str, *words: str) -> None:
@@ -29,8 +29,8 @@ async def main(verb: str, *words: str) -> None:
             first, count = map(int, words)
             for number, task in enumerate(tasks):
                 await task.batch_defer_async(*({"consumer": number, "id": id} for id in range(first, first + count)))
-        elif verb == "pace":
-            for id, topics in paced(*words):
+        elif verb == "add-singly":
+            for id, topics in single_messages(*words):
                 jobs = [tasks[number].configure().make_new_job(consumer=number, id=id) for number in shape.consumers_of(topics)]
                 await app.job_manager.batch_defer_jobs_async(jobs)
         else:

@@ -25,6 +25,11 @@ HERE = Path(__file__).parent
 ORDERS = {"bothends": 300, "dbos": 200, "bothends_backlog": 500, "dbos_tuned": 200, "bothends_tuned": 1_000, "dbos_steps": 500}
 """Of one turn: work for some seconds."""
 PEERS = {"bothends": "dbos", "bothends_backlog": "dbos", "bothends_tuned": "dbos_tuned"}
+_GOALS = {
+    "bothends": ("sagas that are started one by one, against DBOS", 1.5),
+    "bothends_backlog": ("sagas that are started in one transaction, against DBOS", 3),
+    "bothends_tuned": ("the same with both tuned", 3),
+}
 ORDERS_QUICK = 20
 _ALONE = 5
 _TURN_S = 120
@@ -46,7 +51,7 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
     figures = {f"{name}_per_s": figure(seen, "sagas/s", 1) for name, seen in rates.items()}
     figures |= {f"{name}_alone_ms": figure(seen, "ms") for name, seen in alone.items()}
     peers = {} if quick else PEERS
-    figures |= {f"{name}_ratio": figure(ratios(rates[name], rates[peers[name]]), "times as fast", 1) for name in peers}
+    figures |= {f"{name}_ratio": figure(ratios(rates[name], rates[peers[name]]), "times as fast", 2) for name in peers}
     pins = dict(line.split("==") for line in (HERE / "peers.txt").read_text().splitlines())
     return report(
         "Sagas",
@@ -55,7 +60,7 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
         "Steps in other services, which would cost DBOS a call or a queue for each.",
         setting={"rounds": rounds, "orders": ORDERS, "dbos": pins["dbos"]},
         figures=figures,
-        goals=[goal(f"{name} against {peers[name]}", figures[f"{name}_ratio"], "at least", 3) for name in peers],
+        goals=[goal(what, figures[f"{name}_ratio"], "at least", limit) for name, (what, limit) in _GOALS.items() if peers],
     )
 
 

@@ -68,11 +68,13 @@ FIGURES = {
         *(
             f"{name}_{traffic}_{what}"
             for name in ("plain", "plain_before", "loop")
-            for traffic in ("together", "spread")
+            for traffic in ("simultaneous", "spread")
             for what in ("worker_ms", "server_ms", "switches", "threads")
         ),
-        *(f"{name}_{traffic}_statements" for name in ("plain", "loop") for traffic in ("together", "spread")),
-        *(f"plain_{traffic}_{what}_ratio" for traffic in ("together", "spread") for what in ("worker", "server")),
+        *(f"{name}_{traffic}_statements" for name in ("plain", "loop") for traffic in ("simultaneous", "spread")),
+        *(f"plain_{traffic}_{what}_ratio" for traffic in ("simultaneous", "spread") for what in ("worker", "server")),
+        *("plain_burst_per_s", "plain_before_burst_per_s", "plain_burst_ratio", "many_consumers_threads"),
+        *("plain_busy_worker_ms", "plain_busy_over_quiet"),
         "pooled_server_s_per_min",
         "pooled_before_server_s_per_min",
     },
@@ -202,7 +204,7 @@ GOALS = {
     "footprint": [6, 600, 16] * 2,
     "waiting": [1000, 16, 30],
     "rolling": [0] * 3,
-    "deliveries": [0.5, 0.55, 0.67, 25, 30, 6.5],
+    "deliveries": [0.5, 0.55, 0.67, 25, 25, 30, 1.5, 1.15, 6.5],
     "baseline": [1.1, 1.1, 1.0],
 }
 SMALLER: dict[str, dict[str, Any]] = {

@@ -1,9 +1,5 @@
 """Starts PgBouncer for a test, in front of the tests' PostgreSQL."""
 
-import os
-import subprocess
-import threading
-from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -11,8 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.ports import reserved_port
-from tests.suite.services import VARIABLES
+from bench.pooler import pooler
 
 SESSION_STATE = """
     select coalesce(current_setting('app.tenant', true), ''), current_user::text, current_setting('search_path'),
@@ -36,31 +31,11 @@ def pooled() -> Iterator[Callable[..., str]]:
     """Returns a function that gives a database's URL through a new pooler with ``size`` connections to the server. Those that
     are open take turns, so that state that is left in a session shows. ``opened`` of them are open from the start. Mark the
     test ``needs("pgbouncer")``."""
-    from tests.acceptance.servers import Server, servers  # it imports the demo, which most runs do not need
 
     def start(url: str, *, size: int, opened: int = 0, mode: str = "transaction", settings: str = "") -> str:
-        server, folder, port = urlsplit(url), stack.enter_context(servers()), stack.enter_context(reserved_port())
-        (folder / "pool.ini").write_text(
-            f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
-            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = {mode}\n"
-            f"default_pool_size = {size}\nserver_round_robin = 1\nmax_client_conn = 500\n"
-            f"log_connections = 0\nlog_disconnections = 0\nlog_pooler_errors = 0\nlog_stats = 0\n{settings}\n"
-        )
-        pooler = stack.enter_context(
-            subprocess.Popen(
-                [os.environ[VARIABLES["pgbouncer_url"]], folder / "pool.ini"],
-                stderr=subprocess.PIPE,
-                text=True,
-                **Server(15, folder, "pool").as_owner(),
-            )
-        )
-        stack.callback(pooler.kill)
-        assert any("process up" in line for line in pooler.stderr or ())
-        reader = threading.Thread(target=deque, args=(pooler.stderr, 0))  # a full pipe would stop the pooler
-        reader.start()
-        stack.callback(reader.join)
-        stack.callback(pooler.kill)
-        through = server._replace(netloc=f"shop@127.0.0.1:{port}").geturl()
+        settings = f"default_pool_size = {size}\nserver_round_robin = 1\nmax_client_conn = 500\n{settings}"
+        address = urlsplit(stack.enter_context(pooler(url, mode, settings)))
+        through = address._replace(netloc=f"shop@127.0.0.1:{address.port}").geturl()
         on_each_session(through, opened, "select 1")
         return through
 

@@ -1,10 +1,11 @@
-"""Pooler: runs PgBouncer in transaction mode, in front of one database."""
+"""Pooler: runs PgBouncer in front of a server, for the benches and the tests."""
 
 from __future__ import annotations
 
 import os
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -17,25 +18,29 @@ from bench.children import WAIT_S
 __all__ = ["pooler"]
 
 _PROGRAM = "BOTHENDS_TEST_PGBOUNCER"
-_LOOK_S = 0.05
+_LOOK_S = 0.01
 
 
 @contextmanager
-def pooler(url: str) -> Iterator[str]:
-    """Yields a URL that leads to the same database through a new pooler."""
+def pooler(url: str, mode: str = "transaction", settings: str = "") -> Iterator[str]:
+    """Yields a URL that leads to the same database through a new pooler. ``settings`` are further lines of its file."""
     if _PROGRAM not in os.environ:
         raise SystemExit(f'{_PROGRAM} is not set; first: eval "$(scripts/services up)"')
-    server, port = urlsplit(url), _find_free_port()
-    with tempfile.TemporaryDirectory(prefix="be-") as name:
-        folder = Path(name)
+    with tempfile.TemporaryDirectory(prefix="be-") as name, socket.socket() as holder:
+        # This socket never listens. It only keeps the system from giving the port to another program.
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1" if sys.platform == "linux" else "", 0))  # BSD shares a port only between different addresses
+        server, port, folder = urlsplit(url), holder.getsockname()[1], Path(name)
         folder.chmod(0o755)
-        settings, log = folder / "pool.ini", folder / "log"
-        settings.write_text(
+        path, log = folder / "pool.ini", folder / "log"
+        path.write_text(
             f"[databases]\n* = host={server.hostname} port={server.port} user={server.username}\n[pgbouncer]\nauth_type = any\n"
-            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = transaction\n"
+            f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\npool_mode = {mode}\n"
+            f"log_connections = 0\nlog_disconnections = 0\nlog_pooler_errors = 0\nlog_stats = 0\n{settings}\n"
         )
+        path.chmod(0o644)
         user = "nobody" if os.geteuid() == 0 else None  # PgBouncer refuses to run as root
-        with log.open("w") as output, subprocess.Popen([os.environ[_PROGRAM], settings], stderr=output, user=user) as process:
+        with log.open("w") as output, subprocess.Popen([os.environ[_PROGRAM], path], stderr=output, user=user) as process:
             try:
                 deadline = time.monotonic() + WAIT_S
                 while "process up" not in log.read_text():
@@ -45,8 +50,3 @@ def pooler(url: str) -> Iterator[str]:
                 yield server._replace(netloc=f"{server.username}@127.0.0.1:{port}").geturl()
             finally:
                 process.kill()
-
-
-def _find_free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
