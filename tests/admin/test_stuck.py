@@ -216,7 +216,7 @@ def retries_are_refused(site: Site) -> Iterator[None]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(type(site.desk.store.inbox), "lease_due", refuse)
-        site.run.worker._shared.wake.set()  # as when a message is parked: an idle worker leases nothing
+        site.run.worker._shared.wake_maintenance()  # as when a message is parked: an idle worker leases nothing
         _fails_for(site, 20, tries)
         yield
 

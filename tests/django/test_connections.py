@@ -17,9 +17,9 @@ pytestmark = pytest.mark.needs("postgresql")
 LIMIT, QUEUES, TASKS_EACH = 20, ["default", "mail", "reports"], 60
 LIMITED = """
 import gc
-from bothends.worker import handler_thread
+from bothends.worker import thread_pool
 gc.disable()  # it would close a forgotten connection at some time
-handler_thread.IDLE_S = {idle_s}
+thread_pool.IDLE_S = {idle_s}
 DATABASES["default"] |= {{"CONN_MAX_AGE": {max_age}}}
 DATABASES["replica"] = DATABASES["default"] | {{"USER": "postgres"}}
 TASKS = {{"default": {{"BACKEND": {backend!r}, "QUEUES": {queues!r}}}}}

@@ -83,7 +83,7 @@ class Threads(RuleBasedStateMachine):
         self.claimed: set[Name] = set()
         """The messages that other workers run."""
         self.abandoned: list[Work] = []
-        self.waiting: set[int] = set()
+        self.has_request = False
         for partition in PARTITIONS:
             self.assign(partition, True, [])
         self.take_in(poll, [])
@@ -250,18 +250,23 @@ class Threads(RuleBasedStateMachine):
             count, index = move // 3 % 4, move % self.size
             if job := self.jobs.get(index):
                 getattr(self, job.next)(job, count)
-            elif index not in self.waiting:
-                self.hand_out(index, count + 1)
+            elif self.has_request:
+                self.grant(count + 1)
             self.wake()
 
     def wake(self) -> None:
-        """Does what the in-flight lock and the thread pool do when it unlocks. A thread that they do not wake hangs."""
+        """Does what ``Slots`` does when the lock is released. Work for which it requests no loan waits for ever."""
         if self.flight.has_news:
             self.flight.has_news = False
-            self.waiting -= {self.flight.next_slot()} if self.is_running else self.waiting
-        for index in self.waiting:
-            assert self.is_running, "a waiting thread is not told of the stop"
-            assert self.flight.hand_out(index, 1, self.now_s) is None, "a waiting thread is not told of its work"
+            self.has_request = self.flight.next_slot() is not None
+        assert self.has_request or self.flight.next_slot() is None, "no loan is requested for work that is ready"
+
+    def grant(self, most: int) -> None:
+        """The loan may come at any time after its request, and the batch is cut only then."""
+        self.has_request = False
+        if (index := self.flight.next_slot()) is not None:
+            self.hand_out(index, most)
+            assert index in self.jobs, "work is ready, but none is handed out"
 
     def hand_out(self, index: int, most: int) -> None:
         if work := self.flight.hand_out(index, most, self.now_s):
@@ -273,8 +278,6 @@ class Threads(RuleBasedStateMachine):
                 assert topic == "t" or self.passes >= PASSES or not self.dispatchers[0].has_ready(), "a lower band goes first"
                 self.passes = self.passes + 1 if topic == "t" else 0
             self.jobs[index] = Job(work, "shorten" if work.lease is None else "call")
-        elif self.is_running:
-            self.waiting.add(index)
 
     def shorten(self, job: Job, count: int) -> None:
         self.flight.shorten_work(job.work, count + 1)
@@ -291,9 +294,7 @@ class Threads(RuleBasedStateMachine):
             ahead = [number for number in range(index + 1) if (before[number].key or before[number]) == (item.key or item)]
             waits = owned and any(names[number] in claimed for number in ahead)
             assert (index not in kept) is waits, "exactly the claimed messages wait, with their keys"
-        job.named, job.next = owned and all(names[index][1] for index in kept), "call"
-        if not kept:
-            del self.jobs[work.thread]
+        job.named, job.next = owned and all(names[index][1] for index in kept), "call" if kept else "settle"
 
     def call(self, job: Job, count: int) -> None:
         begun = self.flight.begin(job.work)
@@ -347,9 +348,9 @@ class Threads(RuleBasedStateMachine):
     @invariant()
     def everything_has_one_place(self) -> None:
         flight, running, keys = self.flight, Counter[int](), defaultdict(set)
-        for index, thread in enumerate(flight._slots):
+        for index in range(self.size):
             work = self.jobs[index].work if index in self.jobs else Work(index)
-            assert thread.work is (work if index in self.jobs else None)
+            assert flight._working_slots.get(index) is (work if index in self.jobs else None)
             running.update(item.record.origin.offset for item in work.items)
             for key in [item.key for item in work.items] + ([(work.lease.key.topic, work.lease.key.key)] if work.lease else []):
                 keys[key].add(index)
@@ -381,7 +382,7 @@ class Threads(RuleBasedStateMachine):
         self.check(0, [])
         self.others_claim(set(), [])
         for _ in range(1_000):
-            if len(self.waiting) == self.size:
+            if not self.jobs and not self.has_request:
                 break
             self.go_on([9, 10, 11])
         self.acknowledge([])

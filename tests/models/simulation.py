@@ -29,13 +29,14 @@ from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
 from bothends.stores.steps import Result, Sql
 from bothends.worker import (
+    clock_thread,
     database_clock,
-    handler_thread,
     heartbeat,
     host_connections,
-    in_flight_lock,
     maintenance_thread,
+    reader,
     suspect_isolation,
+    thread_pool,
 )
 from bothends.worker import worker as member
 
@@ -193,12 +194,13 @@ class Simulation:
             (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
             (time, "thread_time", lambda: self._computing * self.clock.passed_s),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
-            (handler_thread, "threading", Threading),
+            (thread_pool, "threading", Threading),
+            (clock_thread, "threading", Threading),
+            (reader, "threading", Threading),
             (maintenance_thread, "threading", Threading),
             (heartbeat, "threading", Threading),
             (host_connections, "threading", Threading),
             (suspect_isolation, "threading", Threading),
-            (in_flight_lock, "threading", Threading),
             (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
             (relay, "this_process", self._name),
             (member, "this_process", self._name),

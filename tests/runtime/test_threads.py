@@ -78,9 +78,7 @@ def test_a_helper_is_no_reason_to_go_on() -> None:
 def test_a_thread_that_ends_unasked_is_a_problem() -> None:
     component = Component("ends", lambda stop, ready: ready.set())
     threads = started(component, works())
-    assert component.thread is not None
-    component.thread.join(HANG_S)
-    assert not component.thread.is_alive()
+    assert component.has_ended.wait(HANG_S)
     assert threads.problems() == ["ends has ended"]
     assert not threads.is_alive()
     assert threads.stop(HANG_S)

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 from bothends.brokers.contract import Partition
 from bothends.worker import Worker
+from bothends.worker.in_flight import InFlight
 
 
 def assigned(worker: Worker) -> set[Partition]:
@@ -19,3 +23,8 @@ def paused(worker: Worker) -> set[Partition]:
 def unacknowledged(worker: Worker) -> int:
     with worker.in_flight_lock as in_flight:
         return len(in_flight)
+
+
+def look(worker: Worker, ask: Callable[[InFlight], Any]) -> Any:
+    with worker.in_flight_lock as in_flight:
+        return ask(in_flight)

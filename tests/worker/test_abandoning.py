@@ -93,7 +93,7 @@ def test_a_handler_that_a_stop_has_cut_off_leaves_no_start_marker_and_is_not_cha
     desk.declare(lambda event, ctx: (desk.note(ctx), stuck.wait()), **ONCE)
     with working(desk, broker, stop_timeout_s=0.1) as worker:
         until(lambda: stuck.thread)
-    assert worker._thread_pool.threads[0].join(HANG_S)
+    assert worker._slots.have_ended.wait(HANG_S)
     until(lambda: not desk.run(desk.store.inbox.open_runs(desk.config.number, "the next worker")))
     stuck.end()
     assert (desk.rows("id", "dead_letters"), desk.rows("id", "parked"), desk.effects()) == ([], [], [])

@@ -84,13 +84,12 @@ def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connec
         publish(broker, desk, [("1", "a")])
         with working(desk, broker) as worker:
             assert began.wait(HANG_S)
-            [stuck] = worker._thread_pool.threads.values()
             time_out(worker)
             try:
                 assert until(lambda: desk.rows("reason", "dead_letters")) == [("handler_timeout",)]
             finally:
                 may_return.set()
-                assert stuck.join(HANG_S)
+                until(lambda: not worker._slots._abandoned)
 
 
 def test_a_start_marker_that_a_stop_during_an_outage_leaves_makes_no_suspect(desk: Desk, monkeypatch) -> None:

@@ -23,6 +23,7 @@ from bothends.stores.transactions import in_transaction
 from bothends.worker.work import Stall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
+from tests.worker.looking import look
 from tests.worker.working import Run, fast_time, lag, publish, return_when_abandoned, time_out, working
 
 POSTGRESQL = pytest.mark.parametrize(
@@ -259,7 +260,7 @@ def test_a_run_that_is_undone_while_too_many_handlers_are_stuck_does_not_run_aga
         with worker.in_flight_lock as in_flight:
             in_flight.set_stuck(Stall(0.0, "too many handlers are stuck"))
         go_on.set()
-        until(lambda: worker.in_flight_lock.wait_for(lambda one: not one.unsettled_work(), 0))
+        until(lambda: look(worker, lambda one: not one.unsettled_work()))
         with worker.in_flight_lock as in_flight:
             in_flight.set_stuck(None)
         until(lambda: desk.rows("id", "dead_letters"))

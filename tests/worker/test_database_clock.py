@@ -1,4 +1,3 @@
-import threading
 from types import SimpleNamespace
 
 import pytest
@@ -45,13 +44,12 @@ def test_a_watch_tells_which_side_stood_still_since_it_began(
     def second(*, ticks: bool = True, answers: bool = True) -> None:
         time.now_s += 1.0
         if ticks:
-            clock._process.beat(time.now_s)
+            clock.note_tick()
         if answers:
             clock.note_answer()
 
-    clock, stop = DatabaseClock(2.0), threading.Event()
-    stop.set()  # the test ticks in place of the clock thread
-    clock.start(stop)
+    clock = DatabaseClock(2.0)
+    clock.start()
     watched = clock.watch_for_silence()
     second(ticks=ticks, answers=answers)
     assert watched() is Silence.NONE

@@ -1,6 +1,7 @@
 """Which thread gets a message: one while handlers compute, all while they wait, and never two for one key."""
 
 import asyncio
+import math
 import sys
 import threading
 import uuid
@@ -114,13 +115,15 @@ def test_a_slow_message_delays_only_its_own_key(keys, others):
     assert offsets(flight.hand_out(1, 100, SOON_S)) == others
 
 
-def test_only_a_backlog_that_gets_on_lets_the_worker_poll_less_often():
-    assert flight_with("abcd").cpu_backlog_s() == 0
+def test_slots_are_checked_for_slowness_only_while_work_waits_for_them():
+    flight = flight_with("abcd")
+    flight.hand_out(0, 1, 0.0)
+    assert flight.slow_check_at_s(0.0) == math.inf
     flight = flight_with("abcd", alone=True)
     flight.hand_out(0, 1, 0.0)
-    assert flight.cpu_backlog_s() == flight._concurrency.estimate_s(3) > 0
+    assert flight.slow_check_at_s(0.0) < SOON_S
     flight.time_out(SOON_S)
-    assert flight.cpu_backlog_s() == 0
+    assert flight.slow_check_at_s(SOON_S) == math.inf
 
 
 def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
@@ -187,17 +190,6 @@ def test_a_transaction_for_each_message_gets_help_sooner(batch_max, share, threa
     for step in range(100):
         flight._concurrency.note_batch(3, step / 100, (step + 1) / 100, share / 100)
     assert flight._concurrency.is_single_threaded == (threads == 1)
-
-
-def test_polls_may_wait_while_neither_records_nor_threads_are_lacking():
-    flight = flight_with("abcdefghijkl", threads=2)
-    first = flight.hand_out(0, 1, 0.0)
-    assert flight.occupied_for_s() == 0
-    flight.begin_connection_wait(first, 0.0)
-    assert flight.occupied_for_s() > 1000
-    flight.end_connection_wait(first, 0.0)
-    assert flight.hand_out(1, 1, 0.0)
-    assert flight.occupied_for_s() == pytest.approx(10 * SOON_S / 2)
 
 
 def test_handlers_that_wait_for_a_server_keep_all_threads_but_for_short_tries():

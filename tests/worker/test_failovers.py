@@ -47,7 +47,7 @@ def test_an_outside_call_is_not_torn_off_until_the_time_to_stop_is_over():
     work.transaction.deliveries.append("parked")
     in_flight.note_server(work, "standby")
     assert in_flight.must_cancel(work)
-    in_flight.note_effect_call(work, "charge", True)
+    work.effects.add("charge")
     assert not in_flight.must_cancel(work)
     in_flight.halt()
     assert in_flight.must_cancel(work)

@@ -26,7 +26,7 @@ from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
 from bothends.stores.rows import EffectKey
 from bothends.stores.steps import Sql
-from bothends.worker import Worker, connection_waits, handler_thread
+from bothends.worker import Worker, connection_waits, thread_pool
 from bothends.worker.host import Host
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Booked, Desk
@@ -170,7 +170,7 @@ def test_slow_handlers_starve_no_other_consumer(process: Process, waits: Waits, 
 
 
 def test_idle_threads_and_surplus_connections_end(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handler_thread, "IDLE_S", 0.01)
+    monkeypatch.setattr(thread_pool, "IDLE_S", 0.01)
     desk = process.consumer(waits.handle)
     process.send(desk, 4)
     until(lambda: len(set(waits.pids)) == 4)
@@ -244,9 +244,7 @@ def test_calls_that_wait_outside_hold_no_connection(process: Process, is_async: 
     until(lambda: len(calls) == count * (1 + is_async))
     assert len(backends(desk)) <= 8
     assert not process.host.lender._lending._lent
-    assert sum(thread.name.startswith(("bothends-thread", "bothends-tasks")) for thread in threading.enumerate()) == (
-        1 if is_async else count
-    )
+    assert sum(thread.name.startswith("bothends-thread") for thread in threading.enumerate()) == (1 if is_async else count)
     gate.set()
     process.loop.call_soon_threadsafe(opened.set)
     until(lambda: handled(desk) == count)
@@ -314,11 +312,10 @@ def test_an_abandoned_handler_keeps_no_connection_from_others(process: Process, 
     until(lambda: waits.pids)
     process.send(other, 1)
     until(lambda: process.is_waiting(other))
-    [thread] = process.workers[stuck]._thread_pool.threads.values()
     time_out(process.workers[stuck])
     assert until(lambda: stuck.rows("reason", "dead_letters")) == [("handler_timeout",)]
     waits.gate.set()
-    assert thread.join(HANG_S)
+    until(lambda: not process.workers[stuck]._slots._abandoned)
     process.send(other, 1, first=1)
     until(lambda: handled(other) == 2)
     assert waits.pids[0] not in pids
@@ -469,7 +466,7 @@ def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Wai
     worker = process.workers[desk]
     with worker.in_flight_lock as in_flight:
         in_flight.halt()
-    until(lambda: worker._thread_pool.join(0.0))
+    assert worker._slots.have_ended.wait(HANG_S)
     process.runs[desk].stop()
     assert desk.rows("voided", "runs") == [(True,)]
 
@@ -527,7 +524,7 @@ def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkey
     monkeypatch.setattr(PostgresqlAsyncConnection, "close", close_slowly)
     process.send(desk := process.consumer(handler, effects=True), 1)
     until(lambda: handled(desk))
-    until(lambda: not process.workers[desk]._thread_pool.threads[0]._busy_tasks)
+    until(lambda: not process.workers[desk]._slots._running)
     cut_all(desk)
     asyncio.run_coroutine_threadsafe(end_call(), process.loop).result(HANG_S)
     assert not process.host.lender._lending._lent

@@ -34,7 +34,7 @@ from bothends.worker.in_flight import InFlight
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed, go_on
-from tests.worker.looking import assigned
+from tests.worker.looking import assigned, look
 from tests.worker.working import Run, fast_time, lag, publish, real_time, session_is_over, time_out, working
 
 pytestmark = fast_time
@@ -102,8 +102,8 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
 
     clocks, start = [], DatabaseClock.start
 
-    def start_without_freezes(clock: DatabaseClock, stop: threading.Event) -> None:
-        start(clock, stop)
+    def start_without_freezes(clock: DatabaseClock) -> None:
+        start(clock)
         clock._process._long_s = HANG_S  # a process that stood still would be to blame
         clocks.append(clock)
 
@@ -258,7 +258,7 @@ def test_a_database_that_lets_nobody_in_pauses_consumption(desk: Desk, broker: B
         server.execute(f'alter database "{name}" allow_connections false')
         server.execute("select pg_terminate_backend(pid) from pg_stat_activity where datname = %s", [name])
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 30)])
-        until(lambda: worker.in_flight_lock.wait_for(lambda in_flight: in_flight.duties().stalls, 0))
+        until(lambda: look(worker, lambda in_flight: in_flight.duties().stalls))
         assert lag(desk, broker) == 28
         server.execute(f'alter database "{name}" allow_connections true')
         until(lambda: lag(desk, broker) == 0)
@@ -326,7 +326,7 @@ def test_a_locked_file_pauses_consumption(desk: Desk, broker: Broker) -> None:
         until(lambda: lag(desk, broker) == 0)
         desk.connection.begin()
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 10)])
-        until(lambda: worker.in_flight_lock.wait_for(InFlight.unsettled_work, 0))
+        until(lambda: look(worker, InFlight.unsettled_work))
         assert lag(desk, broker) == 8
         desk.connection.rollback()
         until(lambda: lag(desk, broker) == 0)

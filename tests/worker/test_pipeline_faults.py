@@ -111,7 +111,7 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         if reads and event.order == IDS[-1]:
             ctx.connection.execute("select count(*) from log")
 
-    monkeypatch.setattr("bothends.worker.thread_pool.ABANDONED_MAX", 1)
+    monkeypatch.setattr("bothends.worker.slots.ABANDONED_MAX", 1)
     exits: list[int] = []
     declare(pg, handler, timeout_s=1, concurrency=1)
     with contextlib.closing(open_broker(f"memory://{pg.service.name}")) as broker:
@@ -120,7 +120,7 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         with working(pg, broker, transaction_s=1000, exit=exits.append) as worker:
             until(lambda: pg.effects() == IDS)
             assert exits == []
-            until(lambda: not worker._thread_pool._abandoned)
+            until(lambda: not worker._slots._abandoned)
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:

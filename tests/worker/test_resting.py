@@ -1,4 +1,4 @@
-"""On PostgreSQL as the broker an idle poll thread sleeps, here for longer than any test waits, until it is needed."""
+"""A consumer with ``at_most_once`` has a poll thread. That sleeps until it is needed, here for longer than any test waits."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.worker import Worker
@@ -17,7 +16,7 @@ from tests.brokers.patience import LONG_S, be_patient
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, prepared
 from tests.worker.looking import assigned, paused
-from tests.worker.working import publish, time_out, working
+from tests.worker.working import publish, working
 
 
 @pytest.fixture
@@ -47,7 +46,7 @@ def until_it_rests(worker: Worker) -> None:
 
 
 def test_an_event_a_pause_and_a_stop_wake_it(desk: Desk, broker: Any) -> None:
-    desk.declare(lambda event, ctx: desk.note(ctx))
+    desk.declare(lambda event, ctx: desk.note(ctx), at_most_once=True)
     with working(desk, broker) as worker:
         until_it_rests(worker)
         publish(broker, desk, [("1", "a")])
@@ -59,45 +58,20 @@ def test_an_event_a_pause_and_a_stop_wake_it(desk: Desk, broker: Any) -> None:
         until_it_rests(worker)
 
 
-def test_a_worker_polls_seldom_while_a_handler_waits(desk: Desk, broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    begun, may_end, waits, poll = threading.Event(), threading.Event(), list[float](), LogSubscription.poll
+def test_it_sleeps_while_a_handler_runs(desk: Desk, broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    begun, may_end, polls, poll = threading.Event(), threading.Event(), list[None](), LogSubscription.poll
+    monkeypatch.setattr(LogSubscription, "poll", lambda *arguments: (polls.append(None), poll(*arguments))[1])
+    desk.declare(lambda event: (begun.set(), may_end.wait(HANG_S)), at_most_once=True, timeout_s=HANG_S)
 
-    def noted(subscription: LogSubscription, max_records: int, timeout_s: float) -> Any:
-        if begun.is_set():
-            waits.append(timeout_s)
-        return poll(subscription, max_records, timeout_s)
+    def has_slept() -> bool:
+        before, turns = len(polls), worker.loop_count
+        until(lambda: worker.loop_count > turns + 2)
+        return len(polls) == before
 
-    def handler(event: object, ctx: Any) -> None:
-        begun.set()
-        assert may_end.wait(HANG_S)
-
-    monkeypatch.setattr(LogSubscription, "poll", noted)
-    desk.declare(handler, timeout_s=HANG_S)
-    with working(desk, broker):
-        publish(broker, desk, [("1", "a")])
-        until(lambda: len(waits) >= 30)
-        may_end.set()
-    assert waits[29] == 0.1
-
-
-def test_a_retry_that_hangs_is_timed_out(desk: Desk, broker: Any) -> None:
-    begun, may_end = threading.Event(), threading.Event()
-
-    def handler(event: object, ctx: Any) -> None:
-        if ctx.attempt == 1:
-            raise TimeoutError("the warehouse does not answer")
-        begun.set()
-        assert may_end.wait(HANG_S)
-
-    desk.declare(handler, timeout_s=HANG_S, retry=Retry(attempts=2, first_s=LONG_S, cap_s=LONG_S))
     with working(desk, broker) as worker:
         publish(broker, desk, [("1", "a")])
-        until(lambda: desk.sql(f"select 1 from {desk.table('parked')}"))
-        until_it_rests(worker)
-        desk.forward(2 * LONG_S)
         assert begun.wait(HANG_S)
-        time_out(worker)
         try:
-            until(lambda: desk.sql(f"select 1 from {desk.table('dead_letters')}"))
+            until(has_slept)
         finally:
             may_end.set()

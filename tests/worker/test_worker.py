@@ -18,10 +18,10 @@ from bothends.errors import PositionLost
 from bothends.worker import Worker
 from bothends.worker.events import Failed
 from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.thread_pool import ABANDONED_MAX, EXIT_STUCK
+from bothends.worker.slots import ABANDONED_MAX, EXIT_STUCK
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
-from tests.worker.looking import assigned, paused, unacknowledged
+from tests.worker.looking import assigned, look, paused, unacknowledged
 from tests.worker.simulated import Stage
 from tests.worker.working import Run, fast_time, join, lag, publish, real_time, set_back, working
 
@@ -148,13 +148,13 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
     with working(desk, broker, exit=exits.append, observe=told.append) as worker:
         until(lambda: lag(desk, broker) == 0)
         assert exits == []
-        until(lambda: not worker._thread_pool._abandoned)
+        until(lambda: not worker._slots._abandoned)
     assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
 
 
 @real_time
 def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.thread_pool._ENDS_WITHIN_S", 0.1)
+    monkeypatch.setattr("bothends.worker.slots._ENDS_WITHIN_S", 0.1)
     release = threading.Event()
     exits: list[int] = []
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -172,8 +172,8 @@ def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_st
     broker: Broker,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("bothends.worker.thread_pool._ENDS_WITHIN_S", 1000.0)
-    monkeypatch.setattr("bothends.worker.thread_pool._ENDING_MAX", 2)
+    monkeypatch.setattr("bothends.worker.slots._ENDS_WITHIN_S", 1000.0)
+    monkeypatch.setattr("bothends.worker.slots._ENDING_MAX", 2)
     release = threading.Event()
     exits: list[int] = []
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -223,7 +223,7 @@ def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Bro
     run_ = Run(desk, broker)
     assert entered.wait(HANG_S)
     run_.ask_to_stop()
-    until(lambda: run_.worker.in_flight_lock.wait_for(lambda in_flight: in_flight.phase is Phase.STOPPING, 0))
+    until(lambda: look(run_.worker, lambda in_flight: in_flight.phase is Phase.STOPPING))
     release.set()
     run_.stop()
     assert desk.effects() == ["1"]
@@ -449,7 +449,7 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     with working(desk, broker, observe=told.append, transaction_s=60) as worker:
         until(lambda: len(desk.effects()) == 4)
         until(lambda: lag(desk, broker) == 0)
-        assert len(worker._thread_pool._abandoned) == stuck
+        assert len(worker._slots._abandoned) == stuck
         release.set()
     assert calls == [1, 3, 1, 1, 1]
     assert desk.attempts() == [("0", 1), ("1", 1), ("2", 1), ("3", 1)]

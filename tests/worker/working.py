@@ -16,8 +16,9 @@ from bothends.explorer.world.clock import lend_to_sqlite
 from bothends.message import RecordPosition
 from bothends.worker import Worker
 from bothends.worker.maintenance import Maintenance
+from bothends.worker.slot import Slot
+from bothends.worker.slots import Slots
 from bothends.worker.suspect_isolation import SuspectIsolation
-from bothends.worker.thread_pool import ThreadPool
 from tests.models.simulation import SimulatedStore
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk
@@ -43,20 +44,21 @@ def time_out(worker: Worker) -> None:
     with worker.in_flight_lock as in_flight:
         for work in in_flight.unsettled_work():
             work.deadline_s = 0.0
+        worker.host.clock_thread.check_by(0.0)
 
 
 def return_when_abandoned(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Returns an event that is set when a handler's work was taken from it. Its thread ends before the next one begins,
     and before its session is ended."""
-    may_return, replace = threading.Event(), ThreadPool.replace_threads
+    may_return, has_returned, abandon, fail = threading.Event(), threading.Event(), Slot.abandon, Slots._fail
 
-    def replace_late(pool: ThreadPool, late: Sequence[Any]) -> None:
-        for one in late:
-            may_return.set()
-            assert pool.threads[one.work.thread].join(HANG_S)
-        replace(pool, late)
+    def abandon_late(slot: Slot) -> None:
+        may_return.set()
+        assert has_returned.wait(HANG_S)
+        abandon(slot)
 
-    monkeypatch.setattr(ThreadPool, "replace_threads", replace_late)
+    monkeypatch.setattr(Slot, "abandon", abandon_late)
+    monkeypatch.setattr(Slots, "_fail", lambda *arguments: (fail(*arguments), has_returned.set()))
     monkeypatch.setattr(Maintenance, "_end_abandoned_sessions", lambda maintenance: None)
     return may_return
 

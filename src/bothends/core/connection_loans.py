@@ -51,6 +51,9 @@ IDLE_S = 30.0
 _HELD_S, _SWAP_S = 0.25, 0.375
 """Seconds by which a consumer's turn is put off: for each connection that it holds, and if one would have to be opened for it
 while one of another kind is idle. So the kinds do not take turns at closing each other's connections."""
+_BEGUN_S = 1.0
+"""Seconds by which begun work goes before new work, if its consumer holds no connection. Begun work has a thread, so a wave of
+messages for many consumers would else start a thread for each."""
 _REFUSED_AGAIN = Backoff(1.0, 60.0)
 
 
@@ -266,7 +269,8 @@ class Lending(Generic[L]):
                 if account.holds or self._shared >= self.budget.with_extras or not (is_starved or loan.kind in idle_kinds):
                     continue
             swaps = bool(idle_kinds) and loan.kind not in idle_kinds
-            yield max(loan.asked_s, account.served_s) + account.holds * _HELD_S + swaps * _SWAP_S, loan
+            delay_s = account.holds * _HELD_S or (-_BEGUN_S if loan.need is Need.FINISH else 0.0)
+            yield max(loan.asked_s, account.served_s) + delay_s + swaps * _SWAP_S, loan
 
     def _lend(self, loan: Loan[L], most: float, now_s: float) -> None:
         account = self._accounts[loan.consumer]

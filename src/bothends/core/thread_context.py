@@ -7,10 +7,14 @@ our threads are started on demand and live long, so they would keep one poll's d
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextvars import Context
-from typing import Any
+from typing import Any, TypeAlias
 
-__all__ = ["empty_context"]
+__all__ = ["Suspension", "empty_context"]
+
+Suspension: TypeAlias = Callable[[Callable[[], None]], None]
+"""Is yielded by a generator that needs no thread for a while. It takes a function, which is called when it needs one again."""
 
 
 def empty_context() -> dict[str, Any]:

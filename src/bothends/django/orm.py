@@ -27,6 +27,7 @@ from bothends.stores.django_connections import alias_of, forget_session, is_behi
 from bothends.stores.faults import StoreFault, fault_of, within
 from bothends.stores.guard import Guard
 from bothends.stores.steps import Steps
+from bothends.system.thread_end import at_thread_end
 from bothends.telemetry import logs
 
 __all__ = [
@@ -49,8 +50,33 @@ HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", defau
 _ALWAYS: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_always")
 _POSTPONED: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_postponed")
 _KEEPING = threading.Lock()
-"""Is held by the one runner whose thread keeps a connection of Django's to the service's database between transactions."""
+"""Is held by the one thread that keeps a connection of Django's to the service's database between transactions."""
 _log = logs.get("django")
+
+
+class _ThreadState(threading.local):
+    """Django's own connections belong to a thread, which runs the handlers of any consumer."""
+
+    is_aging = False
+    """Whether one of them has stayed open since the last transaction."""
+    is_keeping = False
+    """Whether the thread holds ``_KEEPING``."""
+
+
+_THREAD = _ThreadState()
+
+
+def _stop_keeping() -> None:
+    if _THREAD.is_keeping:
+        _THREAD.is_keeping = False
+        _KEEPING.release()
+
+
+def _close_own_connections() -> None:
+    _stop_keeping()
+    for connection in connections.all(initialized_only=True):
+        if not connection.in_atomic_block:
+            connection.close()
 
 
 def orm_for(consumer: Consumer, alias: str) -> Orm:
@@ -171,10 +197,6 @@ class DjangoOrm(Orm):
         self._afterwards: list[Afterwards] = []
         self._displaced: Any = None
         """Django's own connection, while the alias leads to ``_lent``."""
-        self._aging = False
-        """Whether one of Django's own connections has stayed open since the last transaction."""
-        self._keeps = False
-        """Whether it holds ``_KEEPING``."""
 
     def connection_class(self, guarded: type[Guard]) -> type[Guard]:
         return typed(guarded)
@@ -215,9 +237,10 @@ class DjangoOrm(Orm):
             _ALWAYS.set([])
             _POSTPONED.set([])
             _set_script_prefix()
-            if self._aging:
+            at_thread_end(_close_own_connections)
+            if _THREAD.is_aging:
                 self._close_old()
-                self._aging = False
+                _THREAD.is_aging = False
             with self._lending() as connection, self._sparing_others():
                 connection.in_atomic_block = True
                 connection.autocommit = False
@@ -308,8 +331,8 @@ class DjangoOrm(Orm):
                 for callback in run.due(committed=committed):
                     if not callback():
                         self._close_old()
-        self._aging = self._close_old()
-        if self._aging or self._keeps:
+        _THREAD.is_aging = self._close_old()
+        if _THREAD.is_aging or _THREAD.is_keeping:
             self._close_surplus()
 
     def detach(self) -> None:
@@ -317,7 +340,7 @@ class DjangoOrm(Orm):
             if self._afterwards:
                 self.leave(committed=False)
         finally:
-            self._stop_keeping()
+            _stop_keeping()
         if self._displaced is None:  # else a handler runs, and may use them
             self._close_own()
 
@@ -325,22 +348,15 @@ class DjangoOrm(Orm):
         """With ``CONN_MAX_AGE`` each thread would keep the connection of its callbacks, beyond the budget of the process."""
         own = self._displaced or connections[self._alias]
         if own.connection is None or own.in_atomic_block:
-            self._stop_keeping()
-        elif not self._keeps:
-            self._keeps = _KEEPING.acquire(blocking=False)
-            if not self._keeps:
+            _stop_keeping()
+        elif not _THREAD.is_keeping:
+            _THREAD.is_keeping = _KEEPING.acquire(blocking=False)
+            if not _THREAD.is_keeping:
                 own.close()
 
-    def _stop_keeping(self) -> None:
-        if self._keeps:
-            self._keeps = False
-            _KEEPING.release()
-
     def _close_own(self) -> None:
-        """Closes the connections that Django has opened for this thread, which may be about to end."""
-        for connection in connections.all(initialized_only=True):
-            if not connection.in_atomic_block:
-                connection.close()
+        """Closes the connections that Django has opened for this thread."""
+        _close_own_connections()
 
     def _close_old(self) -> bool:
         """Closes Django's own connections if they are broken or too old, as before and after a request. Returns whether one

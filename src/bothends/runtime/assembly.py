@@ -162,7 +162,8 @@ class Assembly:
             self._meter.observe(record)
 
     def _component(self, name: str, loop: Relay | Worker, task: Mapping[str, Any], broker_of: Settings | None) -> Component:
-        component = Component(name, partial(loop.run, stop_timeout_s=float(task["stop_timeout_s"])))
+        run = loop.run if isinstance(loop, Relay) else loop.consume
+        component = Component(name, partial(run, stop_timeout_s=float(task["stop_timeout_s"])))
         topics = self._topics if broker_of is not None else None  # jobs need no topic
         if topics is not None:
             component.run = topics.before(component.run)

@@ -1,18 +1,22 @@
-"""Runs the relays and workers of one process, each in a thread of its own: starts, watches and stops them together."""
+"""Runs the relays and workers of one process, each on a thread while it needs one: starts, watches and stops them together."""
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeAlias
 
 from bothends.core.error_texts import quote_error
-from bothends.core.thread_context import empty_context
+from bothends.core.thread_context import Suspension, empty_context
 from bothends.errors import ConfigError, PositionLost
 from bothends.telemetry import logs, sentry
 
-__all__ = ["Component", "ComponentThreads"]
+__all__ = ["Component", "ComponentThreads", "Run"]
+
+Run: TypeAlias = Callable[[threading.Event, threading.Event], Iterator[Suspension] | None]
 
 _log = logs.get("threads")
 
@@ -33,20 +37,23 @@ class _Ready(threading.Event):
 @dataclass(eq=False)
 class Component:
     """One relay or worker, or a helper of them. ``run(stop, ready)`` sets ``ready`` once it has begun, works until ``stop`` is
-    set, finishes its current messages, and returns."""
+    set, finishes its current messages, and returns. If it is a generator, it has no thread while it is suspended."""
 
     name: str
-    run: Callable[[threading.Event, threading.Event], None]
+    run: Run
     helps: bool = False
     """Whether it only helps the others. The process ends when only helpers are left."""
     problem: Callable[[], str | None] = lambda: None
     """Returns why it does no work although it runs."""
     ready: threading.Event = field(default_factory=threading.Event)
     error: BaseException | None = None
-    thread: threading.Thread | None = None
-    ended: bool = False
+    has_ended: threading.Event = field(default_factory=threading.Event)
     may_end: bool = False
     """Whether it was told to end before the others."""
+
+    @property
+    def ended(self) -> bool:
+        return self.has_ended.is_set()
 
 
 class ComponentThreads:
@@ -68,22 +75,35 @@ class ComponentThreads:
         sentry.active()  # before an error is logged, which would take the local variables of these threads along
         for component in self.components:
             component.ready = _Ready(self._changed)
-            component.thread = threading.Thread(
-                target=self._work, args=(component,), name=f"bothends-{component.name}"[:60], daemon=True, **empty_context()
-            )
-            component.thread.start()
+            self._start_thread(component)
 
-    def _work(self, component: Component) -> None:
+    def _start_thread(self, component: Component, steps: Iterator[Suspension] | None = None) -> None:
+        name = f"bothends-{component.name}"[:60]
         try:
-            component.run(self.stop_event, component.ready)
+            threading.Thread(target=self._work, args=(component, steps), name=name, daemon=True, **empty_context()).start()
+        except RuntimeError as error:
+            self._end(component, error)
+
+    def _work(self, component: Component, steps: Iterator[Suspension] | None) -> None:
+        try:
+            steps = steps or component.run(self.stop_event, component.ready)
+            if isinstance(steps, Iterator) and (suspend := next(steps, None)) is not None:
+                suspend(partial(self._start_thread, component, steps))
+                return
         except BaseException as error:
-            component.error = error
+            self._end(component, error)
+        else:
+            self._end(component, None)
+
+    def _end(self, component: Component, error: BaseException | None) -> None:
+        component.error = error
+        try:
             if isinstance(error, ConfigError | PositionLost):
                 _log.error("member_stopped", member=component.name, error=error)
-            else:
+            elif error is not None:
                 _log.critical("broke", exc_info=error, member=component.name)
         finally:
-            component.ended = True
+            component.has_ended.set()
             self._changed()
 
     def is_ready(self) -> bool:
@@ -120,7 +140,4 @@ class ComponentThreads:
         """Stops all components after their current messages. Returns False if one still runs after ``timeout_s`` seconds."""
         self.stop_event.set()
         deadline = time.monotonic() + timeout_s
-        for component in self.components:
-            if component.thread is not None:
-                component.thread.join(max(0.0, deadline - time.monotonic()))
-        return all(component.ended for component in self.components)
+        return all(component.has_ended.wait(max(0.0, deadline - time.monotonic())) for component in self.components)

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import closing
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
-from bothends.core.thread_context import empty_context
+from bothends.core.thread_context import Suspension, empty_context
 from bothends.errors import Blame, PublishError, StoreUnavailable
+from bothends.runtime.threads import Run
 from bothends.telemetry import outages
 
 __all__ = ["TopicMaker"]
@@ -19,7 +20,6 @@ _AGAIN_S, _LOOK_S = 1.0, 0.02
 _USER = "create_topics"
 _TOPIC_AWAY = frozenset({"no_leader", "slow_metadata", "unknown_partition"})
 """Reasons that blame a topic while a node of the broker starts."""
-_Run = Callable[[threading.Event, threading.Event], None]
 
 
 class TopicMaker:
@@ -50,14 +50,14 @@ class TopicMaker:
                 ready.set()
                 stop.wait()
 
-    def before(self, run: _Run) -> _Run:
+    def before(self, run: Run) -> Run:
         """Returns ``run``, delayed until all is created."""
 
-        def delayed(stop: threading.Event, ready: threading.Event) -> None:
+        def delayed(stop: threading.Event, ready: threading.Event) -> Iterator[Suspension] | None:
             while not self.made.wait(_LOOK_S):
                 if stop.is_set():
-                    return
-            run(stop, ready)
+                    return None
+            return run(stop, ready)
 
         return delayed
 

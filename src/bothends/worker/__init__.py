@@ -1,9 +1,10 @@
 """Consumes messages. This package has all threads of a worker; what they do with a message is in ``handling``.
 
-    poll thread (worker, thread_pool) ─▶ in_flight, under its lock ─▶ handler threads ─▶ handling
-                                              ▲
-                             heartbeat and maintenance threads (host)
+    reader or poll thread ─▶ in_flight ─▶ a loan (slots) ─▶ pool thread, or task ─▶ handling
+                                 ▲
+            clock, heartbeat and maintenance threads (host)
 
+"The poll thread" means whichever thread polls for a worker: its own, or the reader.
 ``docs/explanation/the-code.md`` shows which thread owns what.
 """
 

@@ -25,7 +25,7 @@ from bothends.worker.connection_lender import PooledConnection
 from bothends.worker.shared_state import SharedState
 from bothends.worker.slot_permit import SlotPermit
 
-__all__ = ["ConnectionBorrower", "borrows_connections", "connection_kind_of"]
+__all__ = ["ConnectionBorrower", "call_on_loop", "connection_kind_of", "first_need_of"]
 
 _FRESH_S = 0.05
 """Seconds of idleness after which a connection is checked before it is used."""
@@ -33,9 +33,12 @@ _STORE_BACKOFF, _STORE_TRIES = Backoff(0.05, 0.5), 25
 """For about ten seconds the outcome of a call waits for a database that takes no connection."""
 
 
-def borrows_connections(shared: SharedState) -> bool:
-    """Returns whether the consumer's handlers borrow their connections. One of ``sqlite3`` stays with its thread."""
-    return shared.config.store.dialect.has_server or shared.config.consumer.is_async
+def first_need_of(consumer: Consumer) -> Need | None:
+    """Returns what the first loan of the consumer's work is for, or None if that depends on its messages."""
+    effects = {handler.effects for handler in consumer.handlers.values()}
+    if (consumer.concurrency or 1) == 1 or effects == {True}:
+        return Need.BEGIN
+    return None if True in effects else Need.OWN
 
 
 def connection_kind_of(consumer: Consumer) -> Hashable:
@@ -44,18 +47,20 @@ def connection_kind_of(consumer: Consumer) -> Hashable:
 
 
 class ConnectionBorrower:
-    """Implements ``runner_connections.Borrower``. Only the runner uses it, except for ``write_off``."""
+    """Implements ``runner_connections.Borrower``. Only the runner uses it, except for ``write_off`` and ``spare_loan``."""
 
     def __init__(self, shared: SharedState, permit: SlotPermit) -> None:
         consumer = shared.config.consumer
+        self.spare_loan: Loan[PooledConnection] | None = None
+        """The loan with which its work has begun or will end, while the runner does not use it. The host's lock guards it."""
         self._shared = shared
+        self._host_lock = shared.host.lock
         self._lender = shared.host.lender
         self._permit = permit
         self._kind = connection_kind_of(consumer)
         self._loop = shared.loop if consumer.is_async else None
         self._lock = asyncio.Lock() if consumer.is_async else threading.Lock()
-        self._may_need_own_connection = (consumer.concurrency or 1) > 1
-        self._has_effects = any(handler.effects for handler in consumer.handlers.values())
+        self._first_need = first_need_of(consumer)
         self._loan: Loan[PooledConnection] | None = None
 
     def lock(self) -> object:
@@ -65,23 +70,24 @@ class ConnectionBorrower:
         self._lock.release()
 
     def ask(self) -> bool:
-        loan = self._loan = self._lender.ask(self._shared.group, self._kind, self._classify_need())
+        with self._host_lock:
+            loan = self._loan = self.spare_loan or self._lender.request(self._shared.group, self._kind, self._classify_need())
+            self.spare_loan = None
         return self._replace_broken_connection(loan) is loan and loan.connection is not None
 
     def _classify_need(self) -> Need:
         work = self._permit.work
-        deliveries = () if work.transaction is None else work.transaction.deliveries
-        if self._may_need_own_connection and (
-            not self._has_effects or any(one.handler and not one.effects for one in deliveries)
-        ):
+        deliveries = () if work.transaction is None or self._first_need is not None else work.transaction.deliveries
+        if self._first_need is Need.OWN or any(one.handler and not one.effects for one in deliveries):
             return Need.OWN
         return Need.FINISH if work.begun else Need.BEGIN
 
     def _replace_broken_connection(self, loan: Loan[PooledConnection]) -> Loan[PooledConnection]:
         """Returns the loan, or a new one if its connection was ended while it was idle."""
         while (pooled := loan.connection) is not None and loan.idle_s >= _FRESH_S and pooled.opened.guard.is_cut():
-            self._lender.give_back(loan, reuse=False)
-            loan = self._loan = self._lender.ask(loan.consumer, loan.kind, loan.need)
+            with self._host_lock:
+                self._lender.end(loan, reuse=False)
+                loan = self._loan = self._lender.request(loan.consumer, loan.kind, loan.need)
         return loan
 
     def waiting(self) -> AbstractContextManager[object]:
@@ -98,16 +104,22 @@ class ConnectionBorrower:
 
     async def _wait_async(self, loop: asyncio.AbstractEventLoop) -> None:
         began_s = time.monotonic()
-        while self._must_wait(partial(_wake_coroutine, loop, given := loop.create_future())):
-            await asyncio.wait([given], timeout=self._permit.allowed_wait_s(time.monotonic() - began_s))
+        while self._must_wait(partial(call_on_loop, loop, _resolve, given := loop.create_future())):
+            timer = loop.call_later(self._permit.allowed_wait_s(time.monotonic() - began_s), _resolve, given)
+            try:
+                await given
+            finally:
+                timer.cancel()
             self._permit.allowed_wait_s(0.0)
 
     def _must_wait(self, wake: Callable[[], object]) -> bool:
+        lock = self._host_lock
         while True:
             loan = self._loan
             assert loan is not None
-            if self._lender.is_waiting(loan, wake):
-                return True
+            with lock:
+                if self._lender.is_waiting(loan, lambda: lock.afterwards.append(wake)):
+                    return True
             if self._replace_broken_connection(loan) is loan:
                 return False
 
@@ -140,10 +152,23 @@ class ConnectionBorrower:
         self._permit.allowed_wait_s(math.inf)
         return _STORE_BACKOFF.after(failures, self._shared.config.random())
 
-    def give_back(self) -> None:
+    def give_back(self, *, is_last: bool = False) -> None:
+        """The last loan ends when the work is settled, so that the same thread can take the next work with it."""
         loan, self._loan = self._loan, None
         if loan is not None:
-            self._lender.give_back(loan, reuse=self._permit.note_returned_connection())
+            with self._host_lock:
+                self._permit.work.session = None
+                reuse = not self._permit.work.taken  # if a timeout was first, the connection's session is being ended
+                if is_last and reuse and self.spare_loan is None:
+                    self.spare_loan = loan
+                else:
+                    self._lender.end(loan, reuse=reuse)
+
+    def end_spare_loan(self) -> None:
+        """Must be called under the host's lock."""
+        if self.spare_loan is not None:
+            self._lender.end(self.spare_loan)
+            self.spare_loan = None
 
     def closing(self) -> AbstractContextManager[object]:
         ending = contextlib.ExitStack()
@@ -152,11 +177,16 @@ class ConnectionBorrower:
         return ending
 
     def write_off(self) -> None:
-        """The poll thread calls this when it abandons the runner's thread."""
+        """Is called when the runner's thread is abandoned."""
         if (loan := self._loan) is not None:
             self._lender.write_off(loan)
 
 
-def _wake_coroutine(loop: asyncio.AbstractEventLoop, given: asyncio.Future[None]) -> None:
+def call_on_loop(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *arguments: object) -> None:
     with contextlib.suppress(RuntimeError):  # the loop is closed: the process is ending
-        loop.call_soon_threadsafe(given.set_result, None)
+        loop.call_soon_threadsafe(function, *arguments)
+
+
+def _resolve(given: asyncio.Future[None]) -> None:
+    if not given.done():
+        given.set_result(None)

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from bothends.core.thread_context import empty_context
 from bothends.handling.transactions.verdict import Silence
 from bothends.system import deadline
 
@@ -37,7 +35,7 @@ class DatabaseClock:
     """The clock of one host. Any thread may ask it. A silence is long from ``long_s`` seconds on."""
 
     def __init__(self, long_s: float) -> None:
-        self._long_s = long_s
+        self.long_s = long_s
         self._process: PauseDetector | None = None
         """Written by the clock thread."""
         self._answers: PauseDetector | None = None
@@ -56,17 +54,15 @@ class DatabaseClock:
     def now(self) -> str:
         return datetime.fromtimestamp(self.now_s(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
-    def start(self, stop: threading.Event) -> None:
-        """Starts the clock thread, which notes until ``stop`` is set that this process is not frozen. The other threads may
-        wait for the network; this one pauses only while the whole process is frozen."""
-        process = self._process = PauseDetector(self._long_s, time.monotonic())
+    def start(self) -> None:
+        """Begins to watch for silence."""
+        self._process = PauseDetector(self.long_s, time.monotonic())
+        self._answers = PauseDetector(self.long_s, time.monotonic())
 
-        def tick() -> None:
-            while not stop.wait(self._long_s / 8):
-                process.beat(time.monotonic())
-
-        self._answers = PauseDetector(self._long_s, time.monotonic())
-        threading.Thread(target=tick, name="bothends-clock", daemon=True, **empty_context()).start()
+    def note_tick(self) -> None:
+        """Notes that this process is not frozen."""
+        if self._process is not None:
+            self._process.beat(time.monotonic())
 
     def note_answer(self) -> None:
         """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""

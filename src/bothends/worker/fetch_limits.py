@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from bothends.brokers.contract import Partition
 from bothends.message import Record
@@ -30,6 +30,10 @@ class FetchedRecords:
 
     def __len__(self) -> int:
         return sum(self._records.values())
+
+    def __iter__(self) -> Iterator[Partition]:
+        """Yields the partitions that have records."""
+        return iter(self._records)
 
     def add(self, partition: Partition, *sizes: int) -> None:
         self._records[partition] = self._records.get(partition, 0) + len(sizes)

@@ -52,7 +52,7 @@ class Heartbeat:
             Rank.HEARTBEAT, partial(self._may_wait_for_database, ANSWER_S), self._renew_while_blocked
         )
         self._spare_connection = host.connections.borrower(
-            Rank.HEARTBEAT, partial(self._may_wait_for_database, 2 * self._every_s), self._tick_pools
+            Rank.HEARTBEAT, partial(self._may_wait_for_database, 2 * self._every_s), self._tick_lender
         )
         self.thread = threading.Thread(target=self._run, name="bothends-pulse", daemon=True, **empty_context())
 
@@ -60,7 +60,7 @@ class Heartbeat:
         with closing(self._connection), closing(self._spare_connection):
             while not self._ended.is_set():
                 try:
-                    self._tick_pools()
+                    self._tick_lender()
                     # First: on SQLite a renewal may have to wait.
                     self._long_calls.store_changes(self._workers(), self._connection)
                     if time.monotonic() >= self._beat_at_s:
@@ -75,17 +75,16 @@ class Heartbeat:
             if not self._store.dialect.has_server:  # its note is a file, which does not go with the start marker
                 self._long_calls.store_changes((), self._connection)
 
-    def _tick_pools(self) -> None:
+    def _tick_lender(self) -> None:
         if (now_s := time.monotonic()) >= self._tick_at_s:
             self._tick_at_s = now_s + _TICK_S
-            for pool in self._host.pools:
-                pool.tick()
+            self._host.lender.tick()
 
     def _renew_sessions(self, connection: Connection) -> list[Steps[None]]:
         """Renews the sessions, and ends those of frozen workers. Returns the steps that renew the leases."""
         self._beat_at_s = time.monotonic() + self._every_s
         host = self._host
-        sessions = [*host.connections.sessions(), *(one for pool in host.pools for one in pool.sessions())]
+        sessions = [*host.connections.sessions(), *host.lender.sessions()]
         # Services may differ in ``lease_s``, and others believe no lease that is longer than the service's.
         keys: dict[float, dict[int, list[Lease]]] = defaultdict(lambda: defaultdict(list))
         calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
@@ -93,7 +92,6 @@ class Heartbeat:
             config = worker.config
             with worker.in_flight_lock as in_flight:
                 duties = in_flight.duties()
-            sessions += duties.sessions
             if duties.leases:
                 keys[config.lease_s][config.number] += duties.leases
             if duties.effects:
@@ -132,7 +130,7 @@ class Heartbeat:
         return waited_s < most_s and not self._ended.is_set()
 
     def _renew_while_blocked(self) -> None:
-        self._tick_pools()
+        self._tick_lender()
         if time.monotonic() >= self._beat_at_s + self._every_s / 2:
             try:
                 self._renew_leases_on_spare_connection(self._renew_sessions(self._spare_connection))

@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
-import threading
 import time
 
+from bothends.brokers.log.shared_poller import SharedPoller
 from bothends.stores import Store
 from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance
 from bothends.worker.maintenance_thread import MaintenanceThread
+from bothends.worker.reader import Reader
 
 __all__ = ["Host"]
 
@@ -22,11 +23,14 @@ class Host(HostState):
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
-        self._lock = threading.Lock()
         self._maintenance_thread: MaintenanceThread | None = None
+        self._readers: dict[SharedPoller | None, Reader] = {}
+
+    def get_reader(self, poller: SharedPoller | None) -> Reader:
+        return self._readers.setdefault(poller, Reader(self.lock, poller))
 
     def add_worker(self, member: Maintenance) -> None:
-        with self._lock:
+        with self.lock:
             if self._maintenance_thread is None or not self._maintenance_thread.add_member(member):
                 self._maintenance_thread = MaintenanceThread(self, member)
                 self._maintenance_thread.start()

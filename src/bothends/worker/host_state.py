@@ -1,42 +1,20 @@
-"""Contains what the workers of one process share, as far as they use the same store: the lender of handlers' connections, the
-connections of all that is no handler, and the database's clock."""
+"""Contains what the workers of one process share, as far as they use the same store: the handlers' threads and
+connections, the connections of all that is no handler, and the clocks."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
-from typing import Protocol
 
 from bothends.stores import Store
-from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
+from bothends.worker.clock_thread import ClockThread
 from bothends.worker.connection_lender import ConnectionLender
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.host_connections import HostConnections, Rank
+from bothends.worker.in_flight_lock import HostLock
+from bothends.worker.thread_pool import ThreadPool
 
-__all__ = ["HostState", "Pool"]
-
-
-class Pool(Protocol):
-    """Has connections that belong to no single worker. The heartbeat thread calls both methods, so neither may wait."""
-
-    def sessions(self) -> Sequence[Session]:
-        """Returns the sessions that must be renewed."""
-
-    def tick(self) -> None:
-        """Is called about once a second while a worker runs, also during an outage."""
-
-
-class _ChainedEvent(threading.Event):
-    """An event that also sets ``woken``."""
-
-    def __init__(self, woken: threading.Event) -> None:
-        super().__init__()
-        self._woken = woken
-
-    def set(self) -> None:
-        super().set()
-        self._woken.set()
+__all__ = ["HostState"]
 
 
 class HostState:
@@ -44,9 +22,10 @@ class HostState:
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.lender = ConnectionLender()
-        self.pools: list[Pool] = [self.lender]
-        """Must be complete before the first worker runs."""
+        self.lock = HostLock()
+        self.lender = ConnectionLender(self.lock)
+        self.threads = ThreadPool(self.lock)
+        self.clock_thread = ClockThread(self.lock)
         self.connections = HostConnections(store)
         self.woken = threading.Event()
         """The maintenance thread waits for it."""
@@ -70,7 +49,3 @@ class HostState:
         if not self.store.dialect.has_server:
             return self.store.connect(name=name)
         return self.connections.borrower(Rank.PROMPT, needs_name=False)
-
-    def make_wake_event(self) -> threading.Event:
-        """Returns a worker's ``SharedState.wake``."""
-        return _ChainedEvent(self.woken)

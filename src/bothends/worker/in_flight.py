@@ -1,9 +1,9 @@
 """Decides which thread has which message, and whether it may commit it. This is a pure state machine: it has no lock, reads
 no clock and never waits. ``in_flight_lock.py`` puts the lock around it.
 
-    poll thread      assign ─▶ take_in ─┐                                     time_out ─▶ a new thread       ┌─▶ acknowledge
-                                        ▼                                        ▲                           │
-    handler thread           hand_out ─▶ name_records ─▶ begin ─▶ enter ─▶ (user code) ─▶ leave ─▶ may_commit ─▶ settle
+    reader or poll thread   assign ─▶ take_in ─┐      clock thread   time_out ─▶ a new thread            ┌─▶ acknowledge
+                                               ▼                        ▲                                │
+    handler thread                 hand_out ─▶ name_records ─▶ begin ─▶ enter ─▶ leave ─▶ may_commit ─▶ settle
 
 **Two fences.** A run may *begin* only while its partitions are this worker's. Once it has begun, it may *commit* without them:
 whoever reads a partition next meets that message before later ones of its key, and the inbox admits one run. That reader
@@ -19,7 +19,8 @@ from __future__ import annotations
 import enum
 import heapq
 import math
-from collections.abc import Callable, Container, Iterable, Sequence, Set
+from collections.abc import Callable, Collection, Container, Iterable, Sequence, Set
+from dataclasses import replace
 from itertools import groupby
 from operator import attrgetter
 from typing import Literal
@@ -30,7 +31,7 @@ from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
-from bothends.stores.rows import EffectKey, OrderingKey
+from bothends.stores.rows import OrderingKey
 from bothends.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
 from bothends.worker.dispatcher import Dispatcher
 from bothends.worker.fetch_limits import FetchedRecords, size_of
@@ -47,6 +48,9 @@ _AHEAD_SLOTS = 32
 """Most slots for which whole batches are fetched ahead."""
 _OVERDUE = 2
 """Work is overdue after this many times its expected time. A retry is at once: it is unknown how much is parked behind it."""
+_SLOW_CHECK_S, _SLOW_CHECK_IN_BACKLOG_S, _BACKLOG_S = 0.01, 0.05, 0.25
+"""Seconds between two checks for slow slots. They are rarer while handlers have so much to compute, since each check takes the
+interpreter from them."""
 _TOPIC_AND_PARTITION = attrgetter("origin.topic", "origin.partition")
 _NAMELESS: Name = ("", "")
 _FAILED_OVER = "the database has failed over or was restarted"
@@ -67,25 +71,10 @@ class Phase(enum.IntEnum):
     """The time to stop is over. No user code may begin, and nothing may be committed."""
 
 
-class _SlotState:
-    """The state of a *slot*, which processes one work at a time: on a thread, or as a task for coroutines. After a timeout
-    a new thread has the slot."""
-
-    __slots__ = ("began_s", "seen", "server", "session", "work")
-
-    def __init__(self) -> None:
-        self.work: Work | None = None
-        self.session: Session | None = None
-        """Names the connection that it has now."""
-        self.server: str | None = None
-        """The server of its latest connection."""
-        self.began_s = 0.0
-        self.seen = (math.inf, 0.0)
-        """The deadline of its work, which changes with each message, and when that value was first seen."""
-
-
 class InFlight:
-    """With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
+    """A *slot* has one work at a time.
+
+    With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
     then, so they stay with this worker even if their partition is taken away. With ``positions_in_database`` the positions are
     in the handlers' database, and go back with it. With ``soon_s`` the records come from queues, and only those are fetched
     that will run in about that time. With ``bands`` these are all topics, and the records of an earlier one go first. Times are
@@ -104,14 +93,16 @@ class InFlight:
     ) -> None:
         self.phase = Phase.RUNNING
         self.has_news = False
-        """Whether a waiting thread may have something to do. The in-flight lock resets it."""
+        """Whether work may be ready, the phase has changed, or ``needs_poll`` is set. ``Slots`` resets both."""
+        self.needs_poll = False
+        """Whether partitions must be paused or resumed, or a queue has room again."""
+        self.must_rejoin = False
+        """Whether the worker must join its group anew, and read from the stored positions."""
+        self.slot_count = threads
         self.counts = OutcomeCounts()
-        self.handed_out_s = 0.0
-        """When a thread has last got work."""
         self._acknowledged_first = acknowledged_first
         self._positions_in_database = positions_in_database
         self._server: str | None = None
-        self._must_rejoin = False
         self._bands = BandedDispatcher(bands, threads) if bands else None
         self._dispatcher = Dispatcher() if self._bands is None else self._bands
         self._concurrency = AdaptiveConcurrency(coroutines=coroutines, singly=batch_max == 1)
@@ -121,11 +112,10 @@ class InFlight:
         records_max = 4 * max(batch_max * min(threads, _AHEAD_SLOTS), threads)
         # A thread that finds no urgent record takes another. So each partition must be able to occupy all threads.
         self._fetched = FetchedRecords(records_max, records_max if bands else 2 * batch_max)
-        self._slots = [_SlotState() for _ in range(threads)]
         self._vacant_slots = list(range(threads))
         """A heap of the slots without work."""
-        self._working_slots: dict[int, _SlotState] = {}
-        self._quick_slots: dict[int, _SlotState] = {}
+        self._working_slots: dict[int, Work] = {}
+        self._quick_slots: dict[int, Work] = {}
         """The working slots that are not *slow*. A slow one's work has not got on, or has been overdue, for ``SOON_S``. Another
         thread may then work in its stead."""
         self._coroutines = coroutines
@@ -136,7 +126,7 @@ class InFlight:
         self._owned: dict[Partition, int] = {}
         self._paused: set[Partition] = set()
         self._pauses: set[Pause] = set()
-        self._paused_topics: Container[str] = ()
+        self._paused_topics: Collection[str] = ()
         self._stuck_reason: Stall | None = None
         self._abandoned_sessions: list[Session] = []
         self._markers_to_void: list[int] = []
@@ -145,14 +135,14 @@ class InFlight:
 
     def __len__(self) -> int:
         """Returns the number of records taken in and not acknowledged."""
-        return len(self._fetched)
+        return len(self._fetched) + len(self._settled)
 
     @property
     def partitions(self) -> set[Partition]:
         """The partitions that are assigned to this worker."""
         return set(self._owned)
 
-    # The poll thread
+    # The reader or poll thread
 
     def assign(self, partitions: Iterable[Partition]) -> None:
         """Notes that these partitions are assigned to this worker. Their records wait until ``mark_checked`` names this
@@ -188,8 +178,8 @@ class InFlight:
         return not self._acknowledged_first and any(not work.names for work in works)
 
     def take_rejoin_request(self) -> bool:
-        """Returns, once, whether the worker must join its group anew, and read from the stored positions."""
-        must, self._must_rejoin = self._must_rejoin, False
+        """Returns ``must_rejoin``, and resets it."""
+        must, self.must_rejoin = self.must_rejoin, False
         return must
 
     def drop_waiting_records(self, partitions: set[Partition] | None = None) -> None:
@@ -204,19 +194,20 @@ class InFlight:
 
     def pause(self, why: Pause, on: bool) -> None:
         """Stops taking in new records for this reason, or ends that reason."""
-        if on:
-            self._pauses.add(why)
-        else:
-            self._pauses.discard(why)
+        if on != (why in self._pauses):
+            self._pauses ^= {why}
+            self.has_news = self.needs_poll = True
 
-    def pause_topics(self, topics: Container[str]) -> None:
+    def pause_topics(self, topics: Collection[str]) -> None:
         """Stops taking in records of these topics, since they would only wait for a limit."""
-        self._paused_topics = topics
+        if topics != self._paused_topics:
+            self._paused_topics = topics
+            self.has_news = self.needs_poll = True
 
     def set_stuck(self, why: Stall | None) -> None:
         """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
         self._stuck_reason = why
-        self.has_news = True
+        self.has_news = self.needs_poll = True
         if why:
             self.drop_waiting_keys()
 
@@ -232,7 +223,7 @@ class InFlight:
         paused = self._paused
         pause = []
         resume = []
-        for partition in owned:
+        for partition in owned if all_closed or paused or self._paused_topics else self._fetched:
             closed = all_closed or partition.topic in self._paused_topics
             fill = self._fetched.fill_ratio(partition, len(owned))
             if partition not in paused:
@@ -249,6 +240,10 @@ class InFlight:
         """Returns whether this worker has partitions, and has paused none."""
         return bool(self._owned) and not (self._paused or self._pauses or self._stuck_reason)
 
+    def has_full_partition(self) -> bool:
+        """Returns whether a partition is paused until its records have run."""
+        return not self._paused.isdisjoint(self._fetched)
+
     def count_records_to_fetch(self, now_s: float, *, for_one_thread: bool = False) -> int:
         """Returns how many records the next poll may fetch. Only on queues can that be none."""
         most = self._fetched.max_records_to_poll()
@@ -258,11 +253,11 @@ class InFlight:
             return min(most, sum(self.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread).values()))
         ahead = self._prefetch.count_messages_to_prefetch(now_s)
         waiting = self._dispatcher.waiting
-        idle = self._count_idle_slots()
+        idle = len(self._vacant_slots)
         if self._dispatcher.leases:  # threads go from retry to retry, and give a turn only to records that wait here
             idle += sum(work.lease is not None for work in self.unsettled_work())
         if for_one_thread:
-            most = min(most, max(1, ahead // len(self._slots)))
+            most = min(most, max(1, ahead // self.slot_count))
         wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0  # fewer and fuller requests, which are billed
         return min(most, wanted if wanted >= idle else idle - self._dispatcher.count_ready_keys(idle))
 
@@ -272,10 +267,10 @@ class InFlight:
         if self._bands is None or self._prefetch is None:
             return {}
         ahead = self._prefetch.count_messages_to_prefetch(now_s)
-        idle = self._count_idle_slots()
+        idle = len(self._vacant_slots)
         waiting = 0
         rooms = {}
-        most = max(1, ahead // len(self._slots)) if for_one_thread else idle + ahead
+        most = max(1, ahead // self.slot_count) if for_one_thread else idle + ahead
         for band, (topic, own) in enumerate(zip(self._bands.topics, self._bands.waiting_by_band(), strict=True)):
             waiting += own
             wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0
@@ -299,25 +294,6 @@ class InFlight:
         """Returns the time within which the messages that were taken from queues should have begun. 0 if handlers are slow."""
         return 2 * self._prefetch.soon_s if self._prefetch is not None and self._prefetch.is_quick else 0.0
 
-    def _count_idle_slots(self) -> int:
-        return len(self._vacant_slots)
-
-    def cpu_backlog_s(self) -> float:
-        """Returns for how long the waiting records will occupy the interpreter. 0 if handlers wait."""
-        if not self._concurrency.is_single_threaded or len(self._quick_slots) < len(self._working_slots):
-            return 0.0
-        return self._concurrency.estimate_s(self._dispatcher.waiting)
-
-    def occupied_for_s(self) -> float:
-        """Returns for how long neither more records nor another thread will be of use: for ever while a thread waits for a
-        connection, and else until the most urgent records have run, if every slot works. Queues need answers sooner."""
-        if self._prefetch is not None:
-            return 0.0
-        if any(work.waits_since_s is not None for work in self.unsettled_work()):
-            return math.inf
-        waiting = self._dispatcher.waiting if self._bands is None else next(filter(None, self._bands.waiting_by_band()), 0)
-        return 0.0 if self._vacant_slots else self._concurrency.estimate_s(waiting) / len(self._slots)
-
     def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
         """Queues records. Those that have the same of ``keys`` run in order. Drops records of partitions that belong to other
         members."""
@@ -332,50 +308,66 @@ class InFlight:
                 items += taken
         self._has_backlog = self._has_backlog and self._dispatcher.waiting > 0
         self._dispatcher.add(items)
-        self._wake_threads_if_needed()
+        self._note_waiting_work()
 
     def acknowledge(self) -> list[RecordPosition]:
         """Returns the positions of settled records that still belong to this worker, each once."""
         settled, self._settled = self._settled, []
-        found: list[RecordPosition] = []
-        for (partition, assignment), run in groupby(settled, _ASSIGNMENT):
-            if self._owned.get(partition) == assignment:
-                items = list(run)
-                self._fetched.remove(partition, *map(_SIZE, items))
-                found += [item.record.origin for item in items]
-        return found
+        return [item.record.origin for item in settled]
+
+    def is_idle(self) -> bool:
+        return not (len(self) or self._working_slots or self._dispatcher.leases)
+
+    def has_settled(self) -> bool:
+        return bool(self._settled)
+
+    # The clock thread
 
     def time_out(self, now_s: float, left_s: Callable[[Work], float] = lambda _: 0.0) -> list[TimedOut]:
         """Takes the work from each thread whose user code has run past its deadline. The caller must start a new thread
-        for each. Also notes which threads are slow, so it must be called often. ``left_s`` returns the seconds that
-        a work has after its deadline."""
+        for each. Also notes which threads are slow, so it is due at ``slow_check_at_s`` too. ``left_s`` returns the
+        seconds that a work has after its deadline."""
         found = []
         # Coroutines time themselves.
-        for index, thread in list((self._quick_slots if self._coroutines else self._working_slots).items()):
-            old = thread.work
-            if old is None or (old.waits_since_s is not None and self.phase is not Phase.HALTED):
+        for index, old in list((self._quick_slots if self._coroutines else self._working_slots).items()):
+            if old.waits_since_s is not None and self.phase is not Phase.HALTED:
                 continue
             if index in self._quick_slots:
-                if thread.seen[0] != old.deadline_s:
-                    thread.seen = old.deadline_s, now_s
-                due_s = thread.began_s + _OVERDUE * self._concurrency.estimate_s(len(old.items))
-                if now_s - min(thread.seen[1], due_s) >= SOON_S:
+                if old.seen[0] != old.deadline_s:
+                    old.seen = old.deadline_s, now_s
+                due_s = old.began_s + _OVERDUE * self._concurrency.estimate_s(len(old.items))
+                if now_s - min(old.seen[1], due_s) >= SOON_S:
                     del self._quick_slots[index]
-                    self._wake_threads_if_needed()
+                    self._note_waiting_work()
             if not old.culprits or old.deadline_s > now_s:
                 continue
             if (more_s := left_s(old)) > 0:
                 old.deadline_s = now_s + more_s
             else:
+                new = replace(
+                    old, culprits=(), deadline_s=math.inf, waits_since_s=None, effects=set(), stall=None, session=None
+                )
+                self._working_slots[index] = new
+                if index in self._quick_slots:
+                    self._quick_slots[index] = new
                 old.taken = True
-                thread.work = Work(old.thread, old.items, old.lease, old.assignments, old.transaction)
-                thread.work.names = old.names
-                thread.work.begun = old.begun
-                thread.work.void = old.void
-                found.append(TimedOut(thread.work, old.culprits, thread.session))
-                self._abandoned_sessions += filter(None, [thread.session])
-                thread.session = None
+                found.append(TimedOut(new, old.culprits, old.session))
+                self._abandoned_sessions += filter(None, [old.session])
         return found
+
+    def next_deadline_s(self) -> float:
+        """Returns when ``time_out`` must be called for the handlers that run now."""
+        works = () if self._coroutines else self.unsettled_work()
+        return min((work.deadline_s for work in works if work.culprits and work.waits_since_s is None), default=math.inf)
+
+    def slow_check_at_s(self, now_s: float) -> float:
+        """Returns when ``time_out`` must be called because work waits for a slot that may turn out to be slow."""
+        if not (self._vacant_slots and self._has_waiting_work()) or self._choose_free_slot() is not None:
+            return math.inf
+        concurrency = self._concurrency
+        computes = concurrency.is_single_threaded and len(self._quick_slots) == len(self._working_slots)
+        has_backlog = computes and concurrency.estimate_s(self._dispatcher.waiting) > _BACKLOG_S
+        return now_s + (_SLOW_CHECK_IN_BACKLOG_S if has_backlog else _SLOW_CHECK_S)
 
     def stop(self) -> None:
         """Hands out no more work. Records that no thread has begun are left to the other members of the group."""
@@ -390,40 +382,35 @@ class InFlight:
         return self.time_out(math.inf)
 
     def unsettled_work(self) -> list[Work]:
-        return [thread.work for thread in self._working_slots.values() if thread.work is not None]
+        return list(self._working_slots.values())
 
     # Handler threads
 
     def next_slot(self) -> int | None:
-        """Returns the only slot that may get work now, if any waits."""
+        """Returns the only slot that may get work now, if any is ready."""
         if self.phase is not Phase.RUNNING or self._checked_assignment != self._assignment or self._stuck_reason is not None:
             return None
-        return self._choose_free_slot() if self._has_waiting_work() else None
-
-    def has_ready(self) -> bool:
-        """Returns whether some of the waiting work could begin."""
-        return self._dispatcher.has_ready()
+        index = self._choose_free_slot() if self._has_waiting_work() else None
+        return index if index is not None and self._dispatcher.has_ready() else None
 
     def hand_out(self, index: int, most: int, now_s: float) -> Work | None:
-        """Returns the next work of a thread: a key, or at most ``most`` records. Returns None if it has none now."""
-        thread = self._slots[index]
-        assert thread.work is None
+        """Returns the next work of a slot: a key, or at most ``most`` records. Returns None if it has none now."""
         if self.next_slot() != index:
             return None
         free = 1 if self._concurrency.is_single_threaded else len(self._vacant_slots)
         if lease := self._dispatcher.next_lease(now_s):
-            thread.work = Work(index, lease=lease)
+            work = Work(index, lease=lease)
         elif items := self._dispatcher.next_records(most, now_s, free, self._concurrency.is_soon_done):
-            thread.work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
+            work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
         else:
             return None
         heapq.heappop(self._vacant_slots)
-        self._working_slots[index] = self._quick_slots[index] = thread
-        self.handed_out_s = thread.began_s = now_s
-        thread.seen = (math.inf, now_s)
-        self._dispatcher.lock_keys(thread.work)
-        self._wake_threads_if_needed()
-        return thread.work
+        self._working_slots[index] = self._quick_slots[index] = work
+        work.began_s, work.seen = now_s, (math.inf, now_s)
+        self._dispatcher.lock_keys(work)
+        self._note_waiting_work()
+        self._note_room_for_queue_messages(now_s)
+        return work
 
     def shorten_work(self, work: Work, count: int) -> list[Item]:
         """Takes back all but the first ``count`` records. Returns the records that the thread is likely to get next; they stay
@@ -438,16 +425,13 @@ class InFlight:
 
     def name_records(self, work: Work, names: Sequence[Name], *, has_inbox: bool = True) -> Sequence[int]:
         """Notes by which names the inbox knows the records; it knows none without an id. Takes back those that are claimed,
-        and later ones of their keys. Returns the indexes of the others. If none is left, the work has ended."""
+        and later ones of their keys. Returns the indexes of the others."""
         runnable: Sequence[int] = range(len(names))
         if self._dispatcher.has_claims and self._owns_partitions(work):
             self._dispatcher.unlock_keys(work)
             runnable = self._dispatcher.hold_back(work.items, names)
             names = [names[index] for index in runnable]
             self._assign_records(work, [work.items[index] for index in runnable])
-            if not runnable:
-                self._vacate_slot(work)
-                self._wake_threads_if_needed()
         if has_inbox and _NAMELESS not in names and self._owns_partitions(work):
             work.names = names
         return runnable
@@ -457,7 +441,7 @@ class InFlight:
         work.items = items
         work.assignments = frozenset(map(_ASSIGNMENT, items))
         self._dispatcher.lock_keys(work)
-        self._wake_threads_if_needed()
+        self._note_waiting_work()
 
     def may_begin(self, work: Work) -> bool:
         """The first fence. Returns whether a handler may be called."""
@@ -508,32 +492,41 @@ class InFlight:
     def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
         """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
         acknowledged; the other records run again."""
-        thread = self._slots[work.thread]
-        self._vacate_slot(work)
+        assert self._working_slots[work.thread] is work
+        del self._working_slots[work.thread]
+        self._quick_slots.pop(work.thread, None)
+        heapq.heappush(self._vacant_slots, work.thread)
+        self.has_news = True
+        if not work.items and work.lease is None:  # all of its records were taken back
+            return
         if self._prefetch is not None and work.lease is None:
-            self._prefetch.note_batch(len(done), thread.began_s, now_s)
-        self._concurrency.note_batch(len(work.items), thread.began_s, now_s, cpu_s)
+            self._prefetch.note_batch(len(done), work.began_s, now_s)
+        self._concurrency.note_batch(len(work.items), work.began_s, now_s, cpu_s)
         if self._bands is not None:
-            self._bands.note_work_time(work, thread.began_s, now_s)
+            self._bands.note_work_time(work, work.began_s, now_s)
         self._dispatcher.unlock_keys(work, done)
-        self.has_news = self.has_news or (self._prefetch is not None and not self._dispatcher.waiting)  # there is room again
-        self._settled += done
-        self._markers_to_void += _markers_of([work])
+        self._note_settled(done)
+        self._note_room_for_queue_messages(now_s)
+        if work.transaction is not None and work.transaction.marker.id is not None:
+            self._markers_to_void.append(work.transaction.marker.id)
         if not self._owns_partitions(work):
             self._dispatcher.unclaim_here(work.names)
             if len(done) < len(work.items):
                 self._drop_revoked_records()
         if work.lease is not None:
             self._end_lease(work.lease)
-        if self._has_waiting_work() and self._choose_free_slot() != work.thread:  # else it is about to ask
-            self._wake_threads_if_needed()
 
-    def _vacate_slot(self, work: Work) -> None:
-        thread = self._working_slots.pop(work.thread)
-        self._quick_slots.pop(work.thread, None)
-        assert thread.work is work
-        thread.work = None
-        heapq.heappush(self._vacant_slots, work.thread)
+    def _note_settled(self, done: Sequence[Item]) -> None:
+        for (partition, assignment), run in groupby(done, _ASSIGNMENT):
+            if self._owned.get(partition) == assignment:
+                self._settled += (items := list(run))
+                self._fetched.remove(partition, *map(_SIZE, items))
+                self.needs_poll |= partition in self._paused and self._fetched.fill_ratio(partition, len(self._owned)) <= 0.5
+
+    def _note_room_for_queue_messages(self, now_s: float) -> None:
+        """A queue also withholds a key's next message until this one is acknowledged."""
+        if self._prefetch is not None and (not self._dispatcher.waiting or self.count_records_to_fetch(now_s) > 0):
+            self.has_news = self.needs_poll = True
 
     def begin_connection_wait(self, work: Work, now_s: float) -> None:
         work.waits_since_s = now_s
@@ -541,11 +534,10 @@ class InFlight:
     def end_connection_wait(self, work: Work, now_s: float) -> None:
         """Ends the wait for a connection, with or without one, and gives the work its time back."""
         since_s, work.waits_since_s = work.waits_since_s, None
-        thread = self._working_slots.get(work.thread)
-        if since_s is not None and thread is not None and thread.work is work:
+        if since_s is not None:
             work.deadline_s += now_s - since_s
-            thread.began_s += now_s - since_s
-            thread.seen = work.deadline_s, now_s
+            work.began_s += now_s - since_s
+            work.seen = work.deadline_s, now_s
 
     def should_give_back(self, work: Work) -> bool:
         """Returns whether work that has written and run nothing should be given back, and not wait for a connection."""
@@ -553,36 +545,21 @@ class InFlight:
         is_acknowledged = self._acknowledged_first and bool(work.items)  # no other member would get them
         return is_untouched and not is_acknowledged and (self.phase is not Phase.RUNNING or not self.may_begin(work))
 
-    def note_session(self, index: int, session: Session | None) -> None:
-        """Notes the session of the connection that a slot has got, or None if it has none."""
-        self._slots[index].session = session
-
     def note_server(self, work: Work, server: str, first: str | None = None) -> None:
         """Notes the server of the new connection for ``work``. Another one than before may lack the latest commits, so what was
         read behind these must not run ahead of them: the messages of a leased key, and with ``positions_in_database`` all
         records. ``first`` is the server that another consumer of the process has reached first."""
         self._server = self._server or first
-        thread = self._slots[work.thread]
         has_read = work.lease is not None and work.transaction is not None and work.transaction.deliveries
-        if thread.server not in (None, server) and has_read:
+        if work.server not in (None, server) and has_read:
             work.void = _FAILED_OVER
         if self._server not in (None, server) and self._positions_in_database:
             for one in self.unsettled_work():
                 if one.items:
                     one.void = _FAILED_OVER
             self.revoke()
-            self._must_rejoin = True
-        self._server = thread.server = server
-
-    def note_effect_call(self, work: Work, effect: EffectKey, on: bool) -> None:
-        """Notes that a call of ``ctx.once`` begins or ends."""
-        if on:
-            work.effects.add(effect)
-        else:
-            work.effects.discard(effect)
-
-    def note_stall(self, work: Work, stall: Stall) -> None:
-        work.stall = stall
+            self.must_rejoin = self.has_news = self.needs_poll = True
+        self._server = work.server = server
 
     def _end_lease(self, lease: Lease) -> None:
         if self._leases.get(lease.key) is lease:  # else the key was leased again since the thread's COMMIT
@@ -594,6 +571,7 @@ class InFlight:
     def _release_revoked_partitions(self) -> None:
         """Releases the partitions that were taken away. Their begun runs claim their messages, since a partition can return."""
         self._drop_revoked_records()
+        self._settled = [item for item in self._settled if self._owned.get(item.partition) == item.assignment]
         for work in self.unsettled_work():
             if not self._owns_partitions(work):
                 self._dispatcher.claim_here(work.names)
@@ -613,23 +591,16 @@ class InFlight:
         waiting = self._dispatcher.waiting
         may_be_soon = not self._dispatcher.leases and concurrency.is_soon_done(waiting)
         if first and (concurrency.is_single_threaded or may_be_soon):
-            for index, thread in self._quick_slots.items():
-                is_ahead = index < first
-                if (
-                    is_ahead
-                    and thread.work is not None
-                    and (concurrency.is_single_threaded or concurrency.is_soon_done(len(thread.work.items) + waiting))
-                ):
+            for index, work in self._quick_slots.items():
+                if index < first and (concurrency.is_single_threaded or concurrency.is_soon_done(len(work.items) + waiting)):
                     return None
         return first
 
     def _has_waiting_work(self) -> bool:
         return bool(self._dispatcher.waiting or self._dispatcher.leases)
 
-    def _wake_threads_if_needed(self) -> None:
-        """Wakes the threads if one of them may have something to do."""
-        if self._has_waiting_work() and self._choose_free_slot() is not None:
-            self.has_news = True
+    def _note_waiting_work(self) -> None:
+        self.has_news = self.has_news or self._has_waiting_work()
 
     # The host's threads: heartbeat and maintenance
 
@@ -646,7 +617,7 @@ class InFlight:
     def set_claims_of_others(self, names: Set[Name]) -> None:
         """Notes which messages other workers are running now. Records that were held back for any other message go on."""
         self._dispatcher.claim_elsewhere(names)
-        self._wake_threads_if_needed()
+        self._note_waiting_work()
 
     def waits_for_other_workers(self) -> bool:
         """Returns whether a record is held back until ``set_claims_of_others`` leaves its message out."""
@@ -657,13 +628,13 @@ class InFlight:
         waits in its queue, so there it counts that no thread is free, unless ``count_records_to_fetch`` asks between retries
         and gets nothing."""
         was, self._has_backlog = self._has_backlog, self._dispatcher.waiting > 0
-        is_busy = not self._count_idle_slots() and (len(self) > 0 or not self._dispatcher.leases)
+        is_busy = not self._vacant_slots and (len(self) > 0 or not self._dispatcher.leases)
         return (was and self._has_backlog) or (self._prefetch is not None and is_busy)
 
     def count_keys_to_lease(self) -> int:
         """Returns how many more keys may be leased now."""
         closed = self.phase is not Phase.RUNNING or self._stuck_reason is not None or "operator" in self._pauses
-        return 0 if closed else max(_LEASES_MAX, len(self._slots)) - len(self._leases)
+        return 0 if closed else max(_LEASES_MAX, self.slot_count) - len(self._leases)
 
     def take_in_key(self, lease: Lease) -> None:
         """Queues a leased key whose retry is due."""
@@ -672,7 +643,7 @@ class InFlight:
             return
         self._leases[lease.key] = lease
         self._dispatcher.leases.append(lease)
-        self._wake_threads_if_needed()
+        self._note_waiting_work()
 
     def take_abandoned_sessions(self) -> list[Session]:
         """Returns the sessions of threads whose work was taken, each once."""
@@ -683,21 +654,14 @@ class InFlight:
         """Returns the start markers that ended work could not delete, each once; after ``halt`` also those of unsettled work.
         They must be voided, or their messages would be crash suspects."""
         taken, self._markers_to_void = self._markers_to_void, []
-        return taken + _markers_of(self.unsettled_work() if self.phase is Phase.HALTED else ())
-
-    def session_of(self, work: Work) -> Session | None:
-        return self._slots[work.thread].session
+        works = self.unsettled_work() if self.phase is Phase.HALTED else []
+        markers = [work.transaction.marker.id for work in works if work.transaction is not None]
+        return taken + [marker for marker in markers if marker is not None]
 
     def duties(self) -> Duties:
         works = self.unsettled_work()
         return Duties(
-            sessions=tuple(thread.session for thread in self._slots if thread.session is not None),
             leases=tuple(self._leases.values()),
             effects=tuple(effect for work in works for effect in work.effects),
             stalls=tuple(filter(None, (self._stuck_reason, *(work.stall for work in works)))),
         )
-
-
-def _markers_of(works: Iterable[Work]) -> list[int]:
-    runs = [work.transaction.marker.id for work in works if work.transaction is not None]
-    return [run for run in runs if run is not None]

@@ -1,75 +1,61 @@
-"""Puts the one lock around ``InFlight``. All threads of a worker reach it only through here."""
+"""The one lock of a host guards the ``InFlight`` of each consumer, the loans of connections, and the idle threads."""
 
 from __future__ import annotations
 
 import threading
-import time
-from collections.abc import Callable, Sequence
-from typing import TypeVar
+from collections import deque
+from collections.abc import Callable
 
-from bothends.handling.transactions.delivery import Delivery
-from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.work import Work
+from bothends.worker.in_flight import InFlight
 
-__all__ = ["InFlightLock"]
-
-T = TypeVar("T")
+__all__ = ["HostLock", "InFlightLock"]
 
 
-class InFlightLock:
-    """``with in_flight_lock as in_flight:`` makes a block of calls atomic. The block must not wait, do I/O or run user code."""
+class HostLock:
+    """Is not reentrant. A block must not wait, do I/O or run user code; it adds such calls to ``afterwards``."""
 
-    def __init__(self, in_flight: InFlight) -> None:
-        self.on_news: Callable[[InFlight], None] | None = None
-        """Is called under the lock whenever there is news. It must not wait."""
-        self._in_flight = in_flight
-        self._lock = threading.Lock()
-        self._changed = threading.Condition(self._lock)
+    def __init__(self) -> None:
+        self.plain = threading.Lock()
+        """The lock itself, for blocks that have nothing to follow up."""
+        self.before_release: deque[Callable[[], object]] = deque()
+        """Calls that are made at the end of the block, under the lock. They may add more."""
+        self.afterwards: list[Callable[[], object]] = []
+        """Calls that the thread makes in this order when it has released the lock. They must not raise."""
 
-    def __enter__(self) -> InFlight:
-        self._lock.acquire()
-        return self._in_flight
+    def __enter__(self) -> None:
+        self.plain.acquire()
 
     def __exit__(self, *_: object) -> None:
         try:
-            self._notify_waiters()
+            while self.before_release:
+                self.before_release.popleft()()
         finally:
-            self._lock.release()
+            afterwards, self.afterwards = self.afterwards, []
+            self.plain.release()
+        for call in afterwards:
+            call()
 
-    def _notify_waiters(self) -> None:
-        if self._in_flight.has_news:
-            self._in_flight.has_news = False
-            self._changed.notify_all()
-            if self.on_news is not None:
-                self.on_news(self._in_flight)
 
-    # These three are called for each message, and a block costs twice as much.
+class InFlightLock:
+    """``with in_flight_lock as in_flight:`` takes the host's lock for a block of calls on one consumer's ``InFlight``."""
 
-    def is_stopping(self) -> bool:
-        with self as in_flight:
-            return in_flight.phase is not Phase.RUNNING
+    def __init__(self, in_flight: InFlight, lock: HostLock) -> None:
+        self.on_news: Callable[[], None] = lambda: None
+        """Is called under the lock after each block that has left ``has_news`` set."""
+        self.in_flight = in_flight
+        """For calls that leave no news, which need only the plain lock."""
+        self._lock = lock
+        self._plain = lock.plain
 
-    def begin(self, work: Work) -> bool:
-        with self._lock:
-            return self._in_flight.begin(work)
+    def __enter__(self) -> InFlight:
+        self._plain.acquire()
+        return self.in_flight
 
-    def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
-        with self._lock:
-            return self._in_flight.enter(work, culprits, deadline_s)
-
-    def leave(self, work: Work) -> bool:
-        with self._lock:
-            return self._in_flight.leave(work)
-
-    def wait_for(self, ask: Callable[[InFlight], T], timeout_s: float | None = None) -> T:
-        """Calls ``ask`` under the lock, again whenever there is news, until its answer is true or the time is over. Returns
-        its last answer."""
-        until_s = None if timeout_s is None else time.monotonic() + timeout_s
-        with self._changed:
-            while not (answer := ask(self._in_flight)):
-                left_s = None if until_s is None else until_s - time.monotonic()
-                if left_s is not None and left_s <= 0:
-                    break
-                self._changed.wait(left_s)
-            self._notify_waiters()
-            return answer
+    def __exit__(self, *_: object) -> None:
+        lock = self._lock
+        if self.in_flight.has_news:
+            lock.before_release.append(self.on_news)
+        if lock.before_release or lock.afterwards:
+            lock.__exit__()
+        else:
+            self._plain.release()

@@ -69,5 +69,5 @@ def _find_long_calls(workers: Sequence[SharedState]) -> dict[_NoteKey, OpenCall]
             for work in in_flight.unsettled_work():
                 call = None if work.transaction is None else work.transaction.calls.open_call
                 if call is not None and call.began_s <= long_before_s:
-                    found[worker.config.worker, call.run, in_flight.session_of(work)] = call
+                    found[worker.config.worker, call.run, work.session] = call
     return found

@@ -98,7 +98,7 @@ class Maintenance:
         self._lines = LineDuties(shared, room.for_waiting())
         self._news = News(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
         """The result of the last poll."""
-        self._started_s = int(shared.clock.now_s())
+        self._started_s = int(shared.host.clock.now_s())
         self._backoff_until = self._plan_at = self._lease_at = self._report_stalls_at = 0.0
         self._measure_at = self._retry_too_new_at = self._counts_taken_at = 0.0
         self.counts_due_at = math.inf
@@ -391,7 +391,7 @@ class Maintenance:
         if cannot_verify(self._config.consumer):
             self._execute_in_transaction(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
         self.owed_counts = None  # first, since a write without an answer may have landed
-        hour = int(self.shared.clock.now_s() // 3600)
+        hour = int(self.shared.host.clock.now_s() // 3600)
         self._execute_in_transaction(self._inbox.add_hourly_counts(self.number, hour, **counts.numbers))
 
     def _lease_due_keys(self) -> None:
@@ -428,7 +428,7 @@ class Maintenance:
         if schedule is None or not news.planned_s or time.monotonic() >= self._plan_at:
             return schedule is not None
         is_held = news.has_parked and news.due_s is None
-        return not is_held and schedule.after(news.planned_s) <= self.shared.clock.now_s()
+        return not is_held and schedule.after(news.planned_s) <= self.shared.host.clock.now_s()
 
     def _pause_if_too_much_parked(self) -> None:
         """Pauses the consumer while its parked messages reach the limit. They are still retried, which makes room again."""

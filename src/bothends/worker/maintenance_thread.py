@@ -38,12 +38,11 @@ class MaintenanceThread:
     def __init__(self, host: HostState, first: Maintenance) -> None:
         self._host = host
         self._store = host.store
-        self._lock = threading.Lock()
         self._members: tuple[Maintenance, ...] = (first,)
-        """Replaced under the lock; any thread may read it. It stays empty once it is."""
+        """Replaced under the host's lock; any thread may read it. It stays empty once it is."""
         self._next_poll_at = self._compare_applications_at = self._busy_until = 0.0
         self._ended = threading.Event()
-        """Ends the heartbeat, clock and redrive threads."""
+        """Ends the heartbeat and redrive threads."""
         self._connection = host.connections.borrower(Rank.PROMPT, self._may_wait_for_database)
         self._heartbeat = Heartbeat(host, lambda: [one.shared for one in self._members if not one.is_leaving], self._ended)
         self._redrive_thread = RedriveThread(host.store.admin, host.connect, self._ended)
@@ -52,15 +51,14 @@ class MaintenanceThread:
     def start(self) -> None:
         if self._store.dialect.has_server:  # only a server's silence can be told from a handler's lock on the file
             self._host.connections.lease_s = self._host.longest_lease_s
-            self._host.clock.start(self._ended)
+            self._host.clock.start()
         self._heartbeat.thread.start()
         self.thread.start()
 
     def add_member(self, member: Maintenance) -> bool:
-        """Returns False if the threads have ended. Any thread may call it."""
-        with self._lock:
-            self._members += (member,) if self._members else ()
-            return bool(self._members)
+        """Returns False if the threads have ended. Must be called under the host's lock."""
+        self._members += (member,) if self._members else ()
+        return bool(self._members)
 
     def __len__(self) -> int:
         return len(self._members)
@@ -74,7 +72,7 @@ class MaintenanceThread:
                 while members := self._members:
                     self._advance_all_members(members)
         except Exception as error:
-            with self._lock:
+            with self._host.lock:
                 members, self._members = self._members, ()
             for member in members:
                 member.error = error
@@ -94,7 +92,7 @@ class MaintenanceThread:
             self._host.connections.is_busy = is_stopping or now < self._busy_until
             if member.is_leaving:
                 member.leave(self._connection)
-                with self._lock:
+                with self._host.lock:
                     self._members = tuple(one for one in self._members if one is not member)
                 member.has_left.set()
             elif member.is_due(now):

@@ -1,4 +1,4 @@
-"""Contains what the poll thread, the handler threads and the host's threads share of one worker."""
+"""Contains what the threads share of one worker."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.deadlock_rate import DeadlockRate
 from bothends.worker.host_state import HostState
 from bothends.worker.in_flight_lock import InFlightLock
@@ -25,8 +24,6 @@ class SharedState:
     group: str
     """The consumer's full name, as log lines have it."""
     in_flight_lock: InFlightLock
-    clock: DatabaseClock
-    """The host's clock."""
     isolation: SuspectIsolation
     loop: asyncio.AbstractEventLoop | None
     """Executes coroutine handlers."""
@@ -34,6 +31,10 @@ class SharedState:
     observe: Callable[[object], None]
     """Gets the records of ``events.py``, from handler threads."""
     host: HostState
-    wake: threading.Event
-    """Set by any thread when messages were parked or partitions assigned. The maintenance thread waits for it."""
+    wake: threading.Event = field(default_factory=threading.Event)
     deadlocks: DeadlockRate = field(default_factory=DeadlockRate)
+
+    def wake_maintenance(self) -> None:
+        """Any thread may call this when messages were parked or partitions assigned."""
+        self.wake.set()
+        self.host.woken.set()

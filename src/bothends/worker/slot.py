@@ -1,15 +1,17 @@
 """A *slot* processes one work of ``InFlight`` at a time: it makes a batch, executes it until it is done or given back, and
 settles it. No other slot gets messages of its keys meanwhile, so a key runs in order while other keys run beside it.
 
-What has to wait is yielded. ``handler_thread.py`` does it on a thread for each slot, ``loop_thread.py`` on an event loop.
+What has to wait is yielded. ``slots.py`` does it on a pool thread, ``tasks.py`` on an event loop.
 """
 
 from __future__ import annotations
 
+import asyncio
+import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Sequence
-from typing import NamedTuple, TypeAlias, TypeVar
+from collections.abc import Generator, Iterable, Sequence
+from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.core.backoff import Backoff
 from bothends.core.consuming import HandlerTimeout, describe_error
@@ -27,8 +29,8 @@ from bothends.stores import schema
 from bothends.stores.common.sessions import Session
 from bothends.stores.faults import StoreFault, fault_within
 from bothends.telemetry import logs, outages
-from bothends.worker.connection_borrower import ConnectionBorrower, borrows_connections
-from bothends.worker.in_flight import Phase
+from bothends.worker.connection_borrower import ConnectionBorrower, call_on_loop
+from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.outcome_reports import log_discarded_runs, report_outcomes
 from bothends.worker.shared_state import SharedState
 from bothends.worker.slot_permit import SlotPermit
@@ -49,13 +51,16 @@ Smaller batches cost more COMMITs; larger ones run more messages again. Four wor
 _AHEAD_STEP, _AHEAD_BYTES = 20, 8_192
 """Envelopes to decode before checking for the database's answer again; bytes above which a record is not read ahead."""
 _OUTAGES = frozenset({StoreFault.CONTENTION, StoreFault.UNAVAILABLE})
+_SUCCESSES = frozenset({Outcome.PROCESSED, Outcome.DUPLICATE, Outcome.IGNORED})
+"""Outcomes whose report runs no user code."""
 _log = logs.get("worker")
 
 
 class Wait(NamedTuple):
-    """Waits for so long, or until the slot is woken or the worker stops."""
+    """Gives up the slot's loan, and waits for so long, or until the slot is woken. What follows runs on a thread, and may
+    block."""
 
-    seconds: float
+    seconds: float = 0.0
 
 
 Waits: TypeAlias = "Generator[Commands[None] | Wait, None, T]"
@@ -63,22 +68,21 @@ Waits: TypeAlias = "Generator[Commands[None] | Wait, None, T]"
 
 
 class Slot:
-    """Is used by one thread at a time. ``wake`` ends a ``Wait``, from any thread. ``cpu_s`` returns the processor time that
-    the slot has used."""
+    """Is used by one thread or task at a time."""
 
-    def __init__(self, shared: SharedState, index: int, wake: Callable[[], object], cpu_s: Callable[[], float]) -> None:
+    def __init__(self, shared: SharedState, index: int) -> None:
         config = shared.config
         self._shared = shared
         self._in_flight_lock = shared.in_flight_lock
         self._config = config
-        self._index = index
-        self._wake = wake
-        self._cpu_used_s = cpu_s
+        self.cpu_s = 0.0
+        """The processor time of its work, which whoever runs the work adds up."""
+        self._woken = asyncio.Event() if config.consumer.is_async else threading.Event()
+        self._result: tuple[Work, Sequence[Delivery], Counter[str]] | None = None
+        """The work that has ended and is not yet settled, with its messages and their number by outcome."""
         self._abandoned_session: Session | None = None
         """The session of an abandoned thread, until it is ended."""
         self._batch_size = float(config.consumer.batch_max)
-        self._cpu_s = 0.0
-        """The processor time when it got its work."""
         self._decoded_ahead: dict[Item, Delivery] = {}
         self._not_yet_decoded: list[Item] = []
         """The records that will probably come next: those whose envelope is decoded, and the others."""
@@ -86,10 +90,10 @@ class Slot:
         """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
         self._outage_reporter = f"{shared.group} {index}"
         self.permit = SlotPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
-        self._borrower = ConnectionBorrower(shared, self.permit) if borrows_connections(shared) else None
+        self.borrower = ConnectionBorrower(shared, self.permit)
         kind = AsyncRunner if config.consumer.is_async else Runner
         self.runner: Runner | AsyncRunner = kind(
-            config, group=shared.group, resources=shared.resources, permit=self.permit, borrower=self._borrower
+            config, group=shared.group, resources=shared.resources, permit=self.permit, borrower=self.borrower
         )
 
     @property
@@ -102,12 +106,13 @@ class Slot:
         yield from self._execute_ignoring_errors(_only_connect())
 
     def process_work(self, work: Work) -> Waits[None]:
-        self.permit.work = work
-        self._cpu_s = self._cpu_used_s()
+        self.permit.set_work(work)
         transaction = (yield from self._build_batch(work)) if work.lease is None else KeyRetry(self._config, work.lease)
         work.transaction = transaction
-        if work.items or work.lease is not None:  # else all of its messages wait for earlier runs
+        if work.items or work.lease is not None:
             yield from self._execute_with_retries(work, transaction)
+        else:  # all of its messages wait for earlier runs
+            self._result = work, (), Counter()
 
     def take_over_timed_out_work(self, timed_out: TimedOut) -> Waits[None]:
         """Goes on where the abandoned thread was. The transaction decides whether a message is charged."""
@@ -121,11 +126,38 @@ class Slot:
         yield from self._execute_with_retries(work, work.transaction)
 
     def abandon(self) -> None:
-        """Lets other runs have the connection and the isolation of this one. The poll thread calls this after it has taken the
-        work."""
+        """Lets other runs have the connection and the isolation of this one, whose work was taken."""
         self.permit.end_shared_run()
-        if self._borrower is not None:
-            self._borrower.write_off()
+        self.borrower.write_off()
+
+    # Waiting
+
+    def execute_or_wait(self, wanted: Commands[None] | Wait) -> None:
+        """Does what the slot of a synchronous handler has yielded."""
+        if isinstance(wanted, Wait):
+            self._end_spare_loan()
+            cast(threading.Event, self._woken).wait(wanted.seconds)
+            self._woken.clear()
+        else:
+            self.runner.drive(wanted)
+
+    async def wait_on_loop(self, wait: Wait) -> None:
+        """Raises TimeoutError unless the slot is woken."""
+        self._end_spare_loan()
+        async with asyncio.timeout(wait.seconds):
+            await cast(asyncio.Event, self._woken).wait()
+        self._woken.clear()
+
+    def wake(self) -> None:
+        """Ends a ``Wait``. Any thread may call it."""
+        if self._config.consumer.is_async:
+            call_on_loop(cast(asyncio.AbstractEventLoop, self._shared.loop), self._woken.set)
+        else:
+            self._woken.set()
+
+    def _end_spare_loan(self) -> None:
+        with self._in_flight_lock:
+            self.borrower.end_spare_loan()
 
     # Making a batch
 
@@ -152,6 +184,7 @@ class Slot:
             found.update((yield from self._config.store.inbox.known(self._config.number, [one.name for one in envelopes])))
 
         yield from self._execute_ignoring_errors(ask())
+        yield Wait()
         return found
 
     def _execute_ignoring_errors(self, commands: Commands[None]) -> Waits[None]:
@@ -200,6 +233,7 @@ class Slot:
             except Exception as error:
                 if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
                     break  # a stop closes a connection that waits, which is no outage
+                yield Wait()
                 failures += 1
                 lacks_connection |= isinstance(error, ExtraConnectionFailed)
                 in_a_run = transaction.discarded_runs.lost(error)
@@ -212,12 +246,12 @@ class Slot:
                 if not self._may_retry():
                     break
         transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
-        self._settle_work(work, transaction, began_s)
+        yield from self._report(work, transaction, began_s)
 
     def _execute_unless_suspect_runs(self, transaction: Batch | KeyRetry) -> Waits[None]:
         """Executes the transaction's commands, as soon as no crash suspect is exclusive."""
         try:
-            while not self.permit.begin_shared_run(self._wake):
+            while not self.permit.begin_shared_run(self.wake):
                 if not self.permit.may_commit():
                     raise Released("the partition was given up, or the process is stopping")
                 yield Wait(_CHECK_EVERY_S)
@@ -239,8 +273,7 @@ class Slot:
         registry = self._config.registry
         if misfit := schema.misfit(store, error):
             raise misfit from error
-        with self._in_flight_lock as in_flight:
-            in_flight.note_stall(work, stall)
+        work.stall = stall
         if isinstance(error, RegistryError) and registry is not None:
             outages.lost(registry.url, self._outage_reporter, error)
         elif isinstance(error, StoreUnavailable) or fault_within(error) in _OUTAGES:
@@ -248,32 +281,39 @@ class Slot:
         elif first:
             _log.critical("engine_broke", exc_info=error, consumer=self._shared.group, effect="the messages are tried again")
 
-    def _settle_work(self, work: Work, transaction: Batch | KeyRetry, began_s: float) -> None:
-        """Passes on the finished messages to be acknowledged, and takes back the others."""
+    # Ending it
+
+    def _report(self, work: Work, transaction: Batch | KeyRetry, began_s: float) -> Waits[None]:
         deliveries = transaction.deliveries if isinstance(transaction, Batch) else transaction.done
         outcomes = [delivery.outcome for delivery in deliveries]
-        counts = Counter({outcome.value: count for outcome in Outcome if (count := outcomes.count(outcome))})
-        done = [item for item, outcome in zip(work.items, outcomes, strict=False) if outcome is not None]
-        now_s = time.monotonic()
-        cpu_s = self._cpu_used_s()
-        with self._in_flight_lock as in_flight:
-            if counts:
-                in_flight.counts.add(counts)
-                in_flight.counts.add_types(deliveries)
-            if done:
-                in_flight.counts.add_duplicates(
-                    done,
-                    [one.outcome is Outcome.DUPLICATE and one.resent is None for one in deliveries if one.outcome is not None],
-                )
-            in_flight.settle(work, done, now_s, cpu_s - self._cpu_s)
+        counts = Counter({outcome.value: outcomes.count(outcome) for outcome in set(outcomes) if outcome is not None})
+        seconds = time.monotonic() - began_s
+        if not _SUCCESSES.issuperset(outcomes) or transaction.blame.failed_batch_calls or transaction.discarded_runs.has_any():
+            yield Wait()
+        self._result = work, deliveries, counts
         if work.lease is None:
             self._expects_duplicates = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)
-        if "parked" in counts or work.lease is not None:
-            self._shared.wake.set()
-        report_outcomes(self._shared, transaction, deliveries, counts, now_s - began_s)
         size = self._batch_size * (_SHRINK if transaction.blame.contended else _GROW)
         self._batch_size = min(max(1.0, size), float(self._config.consumer.batch_max))
-        self.permit.work = Work(self._index)
+        report_outcomes(self._shared, transaction, deliveries, counts, seconds)
+
+    def settle(self, in_flight: InFlight) -> None:
+        """Passes on the finished messages to be acknowledged, and takes back the others. Must be called under the lock."""
+        if self._result is None:
+            return
+        (work, deliveries, counts), self._result = self._result, None
+        done = [item for item, delivery in zip(work.items, deliveries, strict=False) if delivery.outcome is not None]
+        if counts:
+            in_flight.counts.add(counts)
+            in_flight.counts.add_types(deliveries)
+        if done:
+            copies = [one.outcome is Outcome.DUPLICATE and one.resent is None for one in deliveries if one.outcome is not None]
+            in_flight.counts.add_duplicates(done, copies)
+        in_flight.settle(work, done, time.monotonic(), self.cpu_s)
+        if "parked" in counts or work.lease is not None:
+            self._shared.host.lock.afterwards.append(self._shared.wake_maintenance)
+        self.cpu_s = 0.0
+        self.permit.set_work(Work(work.thread))
 
 
 def _only_connect() -> Commands[None]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import contextmanager
 
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
@@ -39,6 +39,8 @@ class SlotPermit(Permit):
         """Session and server of the connection that the runner has opened last."""
         self._shared = shared
         self._in_flight_lock = shared.in_flight_lock
+        self._in_flight = shared.in_flight_lock.in_flight
+        self._lock = shared.host.lock.plain
         self._config = shared.config
         self._while_waiting = meanwhile
         self._is_in_user_code = False
@@ -54,7 +56,7 @@ class SlotPermit(Permit):
         self.note_borrowed_connection(guard, self.session, self.server)
 
     def blocked_consumers(self) -> Sequence[Consumer]:
-        return self._shared.host.lender.blocked_by(self._config.consumer)
+        return self._shared.host.lender.blocked_consumers()
 
     def note_borrowed_connection(self, guard: Guard, session: Session | None, server: str) -> None:
         """Notes that the runner has this connection now. Raises StoreUnavailable if it must not use it."""
@@ -62,7 +64,7 @@ class SlotPermit(Permit):
         with self._in_flight_lock as in_flight:
             if self.work.taken:  # the slot is another thread's
                 raise StoreUnavailable("the connection was given up")
-            in_flight.note_session(self.work.thread, session)
+            self.work.session = session
             could_commit = in_flight.may_commit(self.work)
             in_flight.note_server(self.work, server, self._shared.host.lender.first_server)
             if self.work.effects:  # the outcome of a call is stored in any case
@@ -72,16 +74,9 @@ class SlotPermit(Permit):
             if could_commit and not in_flight.may_commit(self.work):
                 raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
 
-    def note_returned_connection(self) -> bool:
-        """Notes that the runner has no connection any more. Returns False if a timeout was first: its session is ended then,
-        so the connection must not be lent again."""
-        with self._in_flight_lock as in_flight:
-            if not self.work.taken:  # else the slot is another thread's
-                in_flight.note_session(self.work.thread, None)
-            return not self.work.taken
-
     def disconnected(self) -> None:
-        self.note_returned_connection()
+        with self._in_flight_lock:
+            self.work.session = None
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
@@ -124,16 +119,17 @@ class SlotPermit(Permit):
         return self.work.taken
 
     def _may_wait_for_database(self, silent_s: float) -> bool:
-        with self._in_flight_lock as in_flight:
-            return not self.work.taken and silent_s < (
-                _HALTED_WAIT_S if in_flight.phase is Phase.HALTED else self._config.silent_s
-            )
+        is_halted = self._in_flight.phase is Phase.HALTED
+        return not self.work.taken and silent_s < (_HALTED_WAIT_S if is_halted else self._config.silent_s)
 
     # The work
 
+    def set_work(self, work: Work) -> None:
+        """A call that has outlived its handler may still have the runner's connection."""
+        work.session, work.server, self.work = self.work.session, self.work.server, work
+
     def drop_claimed_messages(self, deliveries: list[Delivery]) -> list[Delivery]:
-        """Returns those of the work's messages that need not wait for an earlier run, and gives back the others. If none is
-        left, the work has ended."""
+        """Returns those of the work's messages that need not wait for an earlier run, and gives back the others."""
         with self._in_flight_lock as in_flight:
             runnable = in_flight.name_records(
                 self.work, [one.name for one in deliveries], has_inbox=self._config.consumer.inbox
@@ -141,15 +137,17 @@ class SlotPermit(Permit):
         return deliveries if len(runnable) == len(deliveries) else [deliveries[index] for index in runnable]
 
     def may_begin(self) -> bool:
-        with self._in_flight_lock as in_flight:
-            return in_flight.may_begin(self.work)
+        with self._lock:
+            return self._in_flight.may_begin(self.work)
 
     def begin(self) -> bool:
-        return self._in_flight_lock.begin(self.work)
+        with self._lock:
+            return self._in_flight.begin(self.work)
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler if culprits else None)  # a coroutine has none
-        self._is_in_user_code = self._in_flight_lock.enter(self.work, culprits, due_s)
+        with self._lock:
+            self._is_in_user_code = self._in_flight.enter(self.work, culprits, due_s)
         if self._is_in_user_code:
             deadline.enter(self.work, due_s)
         return self._is_in_user_code
@@ -157,32 +155,31 @@ class SlotPermit(Permit):
     def leave(self) -> bool:
         self._is_in_user_code = False
         deadline.leave(self.work)
-        return self._in_flight_lock.leave(self.work)
+        with self._lock:
+            return self._in_flight.leave(self.work)
 
     def left_s(self) -> float:
         return deadline.left_s(self.work)
 
     def may_commit(self) -> bool:
-        with self._in_flight_lock as in_flight:
-            return in_flight.may_commit(self.work)
+        return self.refusal() is None
 
     def refusal(self) -> str | None:
-        with self._in_flight_lock as in_flight:
-            return in_flight.reason_not_to_commit(self.work)
+        with self._lock:
+            return self._in_flight.reason_not_to_commit(self.work)
 
     def void(self) -> str | None:
-        with self._in_flight_lock:
-            return self.work.void
+        return self.work.void
 
-    def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
-        self._note_effect_call(self.work, effect, True)
-        ending = ExitStack()
-        ending.callback(self._note_effect_call, self.work, effect, False)
-        return ending
-
-    def _note_effect_call(self, work: Work, effect: EffectKey, on: bool) -> None:
-        with self._in_flight_lock as in_flight:
-            in_flight.note_effect_call(work, effect, on)
+    @contextmanager
+    def calling(self, effect: EffectKey) -> Iterator[None]:
+        with self._lock:
+            (effects := self.work.effects).add(effect)
+        try:
+            yield
+        finally:
+            with self._lock:
+                effects.discard(effect)
 
     # Crash suspects
 
@@ -191,7 +188,7 @@ class SlotPermit(Permit):
         return self._isolation.begin_shared_run(self, wake)
 
     def end_shared_run(self) -> None:
-        """The poll thread calls this too, when it abandons the thread."""
+        """The clock thread calls this too, when it abandons the thread."""
         self._isolation.end_run(self)
 
     def exclude(self, wanted: Exclusive) -> Turn:

@@ -78,7 +78,7 @@ class SuspectIsolation:
                 self._admit_waiting_runners(runner)
 
     def end_run(self, runner: object) -> None:
-        """Ends the runner's run, of any kind. The poll thread calls this for an abandoned thread; it may be repeated."""
+        """Ends the runner's run, of any kind. The clock thread calls this for an abandoned thread; it may be repeated."""
         with self._lock:
             self._shared_runs.pop(runner, None)
             self._waiting_runners.pop(runner, None)

@@ -45,7 +45,7 @@ class Stall(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class Work:
-    """A *work*: the records, or the leased key, that one thread has. Only ``InFlight`` changes it, except for
+    """A *work*: the records, or the leased key, that one thread has. The host's lock guards it, except for
     ``transaction``."""
 
     thread: int
@@ -58,6 +58,13 @@ class Work:
     culprits: Sequence[Delivery] = ()
     """The messages whose synchronous handler runs now."""
     deadline_s: float = math.inf
+    began_s: float = 0.0
+    seen: tuple[float, float] = (math.inf, 0.0)
+    """The deadline, which changes with each message, and when that value was first seen."""
+    session: Session | None = None
+    """Names the connection that it has now."""
+    server: str | None = None
+    """The server of its latest connection."""
     waits_since_s: float | None = None
     """Set while it waits for a connection. That time counts for nothing."""
     effects: set[EffectKey] = field(default_factory=set)
@@ -84,7 +91,6 @@ class TimedOut(NamedTuple):
 class Duties(NamedTuple):
     """What the host's threads must renew or report, as of one moment."""
 
-    sessions: tuple[Session, ...]
     leases: tuple[Lease, ...]
     effects: tuple[EffectKey, ...]
     stalls: tuple[Stall, ...]

@@ -2,8 +2,9 @@
 
     poll ─▶ in flight ─▶ handler thread (one per key at a time) ─▶ transaction ─▶ COMMIT answered ─▶ acknowledge
 
-This is the poll thread, which owns the subscription. It must never wait for a handler or for the database, so that the worker
-stays in its group whatever they do. A partition is paused while too many of its records are in flight.
+Whoever polls owns the subscription: the worker's own poll thread, or the host's reader (``reader.py``). Neither may wait for a
+handler or for the database, so that the worker stays in its group whatever they do. A partition is paused while too many of its
+records are in flight.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ import random
 import threading
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from bothends.brokers.contract import Broker, Partition, StartAt, SubscribesByTopic, Subscription, queues_for
 from bothends.brokers.log.broker import RecordsBroker
@@ -28,6 +29,7 @@ from bothends.brokers.time_limit import stopping_when
 from bothends.core.capacity import Room
 from bothends.core.connection_loans import THREADS
 from bothends.core.stop_times import rollback_s
+from bothends.core.thread_context import Suspension
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
 from bothends.events import queue_of
 from bothends.handling.running.middleware import check_middleware
@@ -55,8 +57,8 @@ from bothends.worker.maintenance import Maintenance
 from bothends.worker.queue_prefetch import SOON_S
 from bothends.worker.registration import Registration, check_configuration, claim_group, register
 from bothends.worker.shared_state import SharedState
+from bothends.worker.slots import Slots
 from bothends.worker.suspect_isolation import PROCESS, SuspectIsolation
-from bothends.worker.thread_pool import ThreadPool
 from bothends.worker.work import DispatchKey
 
 __all__ = ["Worker"]
@@ -71,10 +73,8 @@ REVOKE_S = 2.0
 Slower ones finish without it."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
 _QUIET_SHARE = 0.2
-"""A busy poll lasts this share of the time in which no message has come, begun or ended, within the two limits above. Else
-thirty consumers that wait would take the interpreter from the few that run, and so wait ever longer."""
-_BACKLOG_S, _BACKLOG_POLL_S = 0.25, 0.05
-"""Polls are rarer while handlers have so much to compute: each takes the interpreter from them."""
+"""A poll cannot be ended when a full partition has room again. So while there is one, a poll lasts this share of the time since
+the last records came, within the two limits above."""
 _IDLE_SLEEP_S = 1.0
 """Seconds for which an idle poll thread sleeps at most, where its subscription can wake it."""
 _START_AGAIN_S = 0.5
@@ -91,23 +91,28 @@ class Worker:
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
-    For ``timed`` see ``BatchSizer``, for ``exit`` see ``ThreadPool``, for ``succeeds`` see ``note_start``.
+    For ``timed`` see ``BatchSizer``, for ``exit`` see ``Slots``, for ``succeeds`` see ``note_start``.
     ``upgrade`` takes over from an earlier release; see ``wiring.upgrade``.
     """
 
-    loop_count: int
-    """Grows as long as the poll thread is not stuck. Probes read it."""
-    idle_loop_count: int
+    loop_count = 0
+    """Grows as long as the thread that polls for it is not stuck. Probes read it."""
+    idle_loop_count = 0
     """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
-    active_registration: Registration | None
+    active_registration: Registration | None = None
     """Set once it has joined its group."""
-    has_handed_over: bool
+    has_handed_over = False
     """Whether it stops, and another process may join its group under its name."""
+    needs_poll = False
+    """Whether it must poll without waiting. Whoever sets it calls ``on_wake``."""
+    on_wake: Callable[[], None] | None = None
+    error: BaseException | None = None
+    """What has failed on the reader."""
     _registration: Registration
     """Set in ``_start_threads``, like the next three."""
     _shared: SharedState
     _maintenance: Maintenance
-    _thread_pool: ThreadPool
+    _slots: Slots
 
     def __init__(
         self,
@@ -136,10 +141,6 @@ class Worker:
         upgrade: MakeUpgrade | None = None,
     ) -> None:
         self._make_upgrade = upgrade
-        self.loop_count = 0
-        self.idle_loop_count = 0
-        self.active_registration = None
-        self.has_handed_over = False
         self._is_successor = succeeds
         self._is_retiring = False
         self._has_stop_timeout_begun = False
@@ -168,13 +169,15 @@ class Worker:
         self._observe = observe or (lambda _: None)
         self._parking_limit = room
         self._connections = connections
-        self._thread_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         reads_queues = any(queues_for(broker, topic) is not None for topic in consumer.topics)
         self._must_finish_taken_records = reads_queues or consumer.at_most_once
-        self.in_flight_lock = InFlightLock(_make_in_flight(consumer, broker, self._thread_count, transaction_s, reads_queues))
+        slot_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
+        self._in_flight = _make_in_flight(consumer, broker, slot_count, transaction_s, reads_queues)
+        self.in_flight_lock = InFlightLock(self._in_flight, self.host.lock)
+        self._has_key_function = consumer.format is not None and consumer.format.key is not None
+        self._stop = threading.Event()
         self._subscription: Subscription | None = None
-        self._last_activity_at = 0.0
-        """When a message has last come or been acknowledged."""
+        self._fetched_at = 0.0
         self._denied_until: float | None = None
         """When the broker's latest refusal counts as over. A member that may not read is still given partitions."""
 
@@ -185,13 +188,20 @@ class Worker:
         Raises ConfigError for a configuration that can never work, PositionLost if the topic no longer has the stored
         position. Stores any error for ``health`` before it raises it.
         """
+        for suspend in self.consume(stop, ready, stop_timeout_s=stop_timeout_s):
+            suspend((resumed := threading.Event()).set)
+            resumed.wait()
+
+    def consume(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float) -> Iterator[Suspension]:
+        """Is like ``run``, but yields whenever the worker needs no thread of its own. Another thread may then go on."""
+        self._stop = stop
         try:
-            self._register_and_consume(stop, ready, stop_timeout_s)
+            yield from self._register_and_consume(ready, stop_timeout_s)
         except Exception as error:
             note_stop(self.store, self.group, error, self.host.connect_briefly)
             raise
 
-    def _register_and_consume(self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float) -> None:
+    def _register_and_consume(self, ready: threading.Event, stop_timeout_s: float) -> Iterator[Suspension]:
         check_configuration(self.consumer, self.broker, self._registry, has_loop=self._loop is not None)
         registration = self._retry_until_servers_answer(
             partial(
@@ -202,12 +212,11 @@ class Worker:
                 prefix=self._prefix,
                 adopt=self._adopt,
                 services=self._services,
-                go_on=partial(self._count_loop_and_continue, stop),
+                go_on=self._count_loop_and_continue,
                 connect=self.host.connect,
                 succeeds=self._is_successor,
                 make_upgrade=self._make_upgrade,
             ),
-            stop,
             self.store.url,
         )
         if registration is None:
@@ -217,18 +226,23 @@ class Worker:
             if self.consumer.schedule is not None:  # a job needs no broker: the maintenance thread brings its runs
                 self._maintenance.note_joined("", {})
                 ready.set()
-                while self._count_loop_and_continue(stop):
-                    self._check_threads()
-                    self._note_idle()
-                    stop.wait(_IDLE_POLL_S)
+                yield partial(self.host.get_reader(None).add, self, None)
+                self._raise_error_of_other_threads()
                 return
-            self._retry_until_servers_answer(self._subscribe, stop, self.broker.url, self.store.url)
+            self._retry_until_servers_answer(self._subscribe, self.broker.url, self.store.url)
             ready.set()
             has_slept = False
-            with stopping_when(lambda: stop.is_set() or self._is_retiring):
-                while self._count_loop_and_continue(stop):
+            while self._count_loop_and_continue():
+                with stopping_when(self._is_stopping):
                     self._poll_once(waits=not has_slept)
-                    has_slept = self._sleep_while_idle(stop)
+                subscription = self._subscription
+                if not isinstance(subscription, LogSubscription):
+                    continue
+                if not self._has_key_function and (poller := subscription.poller()) is not None:
+                    yield partial(self.host.get_reader(poller).add, self, subscription)
+                    has_slept = True
+                else:
+                    has_slept = subscription.rest(_IDLE_SLEEP_S, self._must_wake_up)
             stop_timeout_s -= self._finish_taken_queue_messages(stop_timeout_s)
         except Exception:
             self._maintenance.stall_detector.note_worker_failed()
@@ -238,7 +252,7 @@ class Worker:
 
     def problem(self) -> str | None:
         """Returns why this worker takes no messages although it runs, or None. Any thread may call it."""
-        return self._thread_pool.problem if hasattr(self, "_thread_pool") else None
+        return self._slots.problem if hasattr(self, "_slots") else None
 
     def retire(self) -> None:
         """Stops as ``stop`` does, but ``stop_timeout_s`` begins only with ``begin_stop_timeout``. Any thread may call both."""
@@ -254,17 +268,20 @@ class Worker:
         """Returns whether this worker stays in its group until its last run has ended."""
         return bool(self.consumer.topics) and (self.consumer.at_most_once or not self.consumer.inbox)
 
-    def _count_loop_and_continue(self, stop: threading.Event) -> bool:
+    def _is_stopping(self) -> bool:
+        return self._is_retiring or self._stop.is_set()
+
+    def _count_loop_and_continue(self) -> bool:
         self.loop_count += 1
-        return not stop.is_set() and not self._is_retiring
+        return not self._is_stopping()
 
     # Starting
 
-    def _retry_until_servers_answer(self, action: Callable[[], T], stop: threading.Event, *used: str) -> T | None:
-        """Calls ``action`` until database and broker answer it. Returns None if ``stop`` is set before. An outage of the URLs
+    def _retry_until_servers_answer(self, action: Callable[[], T], *used: str) -> T | None:
+        """Calls ``action`` until database and broker answer it. Returns None if the worker stops before. An outage of the URLs
         ``used`` is then over."""
         refusals = Refusals(self.store, self.group, self.group, "the start of a worker", self.host.connect)
-        while self._count_loop_and_continue(stop):
+        while self._count_loop_and_continue():
             try:
                 done = action()
                 refusals.succeeded()
@@ -280,7 +297,7 @@ class Worker:
                 if misfit := schema.misfit(self.store, error, self.host.connect):
                     raise misfit from error
                 refusals.failed(self.broker.url if broker_away else self.store.url, error)
-                stop.wait(_START_AGAIN_S)
+                self._stop.wait(_START_AGAIN_S)
         return None
 
     def _start_threads(self, registration: Registration) -> None:
@@ -307,31 +324,21 @@ class Worker:
             on_queues=not self.broker.features.positions,
             recovered=registration.recovered,
             former_types=registration.former_types,
-            gates=limit_gates(self.consumer, self.in_flight_lock.is_stopping),
+            gates=limit_gates(self.consumer, lambda: self._in_flight.phase is not Phase.RUNNING),
         )
         check_middleware(config)
         self._registration = registration
         self._shared = SharedState(
-            config,
-            self.group,
-            self.in_flight_lock,
-            clock,
-            self._isolation,
-            self._loop,
-            self._resources,
-            self._observe,
-            self.host,
-            self.host.make_wake_event(),
+            config, self.group, self.in_flight_lock, self._isolation, self._loop, self._resources, self._observe, self.host
         )
-        self._thread_pool = ThreadPool(self._shared, self._thread_count, self._exit)
+        self._slots = Slots(self._shared, self._exit, self._wake_poller)
         self._maintenance = Maintenance(self._shared, self._parking_limit)
         with self.in_flight_lock as in_flight:
             in_flight.pause("operator", row.paused)
         self.host.add_worker(self._maintenance)
-        self._thread_pool.start(self._connections)
+        self._slots.start(self._connections)
 
     def _subscribe(self) -> None:
-        self._thread_pool.replace_overdue_threads()  # retries run while the broker is away
         self._broker_id, self._start_at = claim_group(
             self._registration, self.consumer, self.store, self.broker, self.host.connect
         )
@@ -367,6 +374,7 @@ class Worker:
                 at_most_once=consumer.at_most_once,
                 database=database,
             )
+        self.on_wake = self._subscription.wake if isinstance(self._subscription, QueueSubscription) else None
         self._note_topic_ids()
 
     def _note_topic_ids(self) -> None:
@@ -384,62 +392,77 @@ class Worker:
     def _poll_once(self, *, waits: bool = True) -> None:
         subscription = self._subscription
         assert subscription is not None
-        self._acknowledge_settled(subscription)
-        self._check_threads()
-        self._pause_or_resume_partitions(subscription)
-        for_one_thread = isinstance(subscription, QueueSubscription) and subscription.must_spare_keys()
+        self._raise_error_of_other_threads()
+        room = self.prepare_poll()
         with self.in_flight_lock as in_flight:
-            room = in_flight.count_records_to_fetch(now_s := time.monotonic(), for_one_thread=for_one_thread)
-            limits = in_flight.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread)
-            quiet_s = now_s - max(self._last_activity_at, in_flight.handed_out_s) if len(in_flight) else math.inf
-            wait_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s, in_flight.occupied_for_s() / 2), _IDLE_POLL_S)
-            if in_flight.cpu_backlog_s() > _BACKLOG_S:
-                wait_s = max(wait_s, _BACKLOG_POLL_S)
             must_rejoin = in_flight.take_rejoin_request()
+            quiet_s = time.monotonic() - self._fetched_at if in_flight.has_full_partition() else math.inf
         if must_rejoin:
             _log.info("database_restarted", consumer=self.group, effect="the worker goes on from the stored positions")
             self._rejoin_group()
             return
-        if not room and self.in_flight_lock.wait_for(
-            lambda one: one.count_records_to_fetch(time.monotonic(), for_one_thread=for_one_thread), wait_s
-        ):
-            return  # to acknowledge first: a queue withholds a key's next message until then
-        if limits and isinstance(subscription, QueueSubscription):
-            subscription.limit(limits)
         try:
-            records = subscription.poll(room, wait_s if waits else 0.0)
+            records = subscription.poll(room, min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S) if waits else 0.0)
         except PublishError as error:
             self._rejoin_after_error(error)
             return
         if self._denied_until is not None and time.monotonic() > self._denied_until:
             self._denied_until = None
             outages.back(self.broker.url, self.group)
+        self.take_records(records)
+        if records and isinstance(subscription, QueueSubscription):
+            sent_ms = records[-1].timestamp_ms
+            with self.in_flight_lock as in_flight:
+                in_flight.note_queue_age(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
+                oldest = in_flight.find_oldest_band_record() or records[0]
+            self._maintenance.stall_detector.note_queue_message_age(oldest, subscription.state(oldest.origin.topic))
+
+    def prepare_poll(self) -> int:
+        """Acknowledges, pauses and resumes. Returns how many records the next poll may fetch."""
+        self.needs_poll = False
+        if (subscription := self._subscription) is None:
+            return 0
+        is_queue = isinstance(subscription, QueueSubscription)
+        for_one_thread = is_queue and cast(QueueSubscription, subscription).must_spare_keys()
+        with self.in_flight_lock as in_flight:
+            settled = in_flight.acknowledge()
+            pause, resume = in_flight.choose_partitions_to_pause_and_resume()
+            room = in_flight.count_records_to_fetch(now_s := time.monotonic(), for_one_thread=for_one_thread)
+            limits = is_queue and in_flight.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread)
+        if settled:
+            subscription.ack(settled)
+        if pause:
+            subscription.pause(pause)
+        if resume:
+            subscription.resume(resume)
+        if limits:
+            cast(QueueSubscription, subscription).limit(limits)
+        return room
+
+    def take_records(self, records: list[Record]) -> None:
         if records:
             self._queue_records(records)
-            if isinstance(subscription, QueueSubscription):
-                sent_ms = records[-1].timestamp_ms
-                with self.in_flight_lock as in_flight:
-                    in_flight.note_queue_age(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
-                    oldest = in_flight.find_oldest_band_record() or records[0]
-                self._maintenance.stall_detector.note_queue_message_age(oldest, subscription.state(oldest.origin.topic))
-        else:
+        elif not self.needs_poll:  # else records may have been left for the next poll
             self._note_idle()
 
-    def _sleep_while_idle(self, stop: threading.Event) -> bool:
-        """Sleeps while there is nothing to read and nothing to watch. Returns whether it has. Each question whether that is
-        over adds to ``loop_count``."""
-        subscription = self._subscription
-        return isinstance(subscription, LogSubscription) and subscription.rest(_IDLE_SLEEP_S, partial(self._must_wake_up, stop))
+    def may_stay_with_reader(self) -> bool:
+        subscription = cast(LogSubscription | None, self._subscription)
+        has_trouble = self._in_flight.must_rejoin or self._slots.error or self._maintenance.error
+        return self._count_loop_and_continue() and not has_trouble and (subscription is None or bool(subscription.poller()))
 
-    def _must_wake_up(self, stop: threading.Event) -> bool:
-        with self.in_flight_lock as in_flight:
-            has_work = len(in_flight) or in_flight.unsettled_work() or (not in_flight.is_reading() and in_flight.partitions)
-        return not self._count_loop_and_continue(stop) or bool(has_work)
+    def _wake_poller(self) -> None:
+        self.needs_poll = True
+        if (on_wake := self.on_wake) is not None:
+            on_wake()
+
+    def _must_wake_up(self) -> bool:
+        """Is asked regularly while the poll thread sleeps."""
+        return not self._count_loop_and_continue() or self.needs_poll or self._in_flight.has_settled()
 
     def _note_idle(self) -> None:
         """Counts it as progress if nothing was there to read and nothing runs. A worker without partitions proves nothing."""
         with self.in_flight_lock as in_flight:
-            if len(in_flight) or in_flight.unsettled_work():
+            if not in_flight.is_idle():
                 return
             is_between = in_flight.expects_more(time.monotonic())
             self.idle_loop_count += in_flight.is_reading() and not is_between
@@ -457,7 +480,7 @@ class Worker:
         keys = list(map(self._ordering_key_of, records))  # not under the lock, since a format's key is user code
         with self.in_flight_lock as in_flight:
             in_flight.take_in(records, keys)
-        self._last_activity_at = time.monotonic()
+        self._fetched_at = time.monotonic()
 
     def _ordering_key_of(self, record: Record) -> DispatchKey | None:
         consumer = self._shared.config.consumer
@@ -467,26 +490,9 @@ class Worker:
             key = key if message is None else message.key
         return None if key is None else (record.origin.topic, queue_key(key))
 
-    def _check_threads(self) -> None:
-        for error in (self._thread_pool.error, self._maintenance.error):
-            if error is not None:
-                raise error
-        self._thread_pool.replace_overdue_threads()
-
-    def _acknowledge_settled(self, subscription: Subscription) -> None:
-        with self.in_flight_lock as in_flight:
-            positions = in_flight.acknowledge()
-        if positions:
-            subscription.ack(positions)
-            self._last_activity_at = time.monotonic()
-
-    def _pause_or_resume_partitions(self, subscription: Subscription) -> None:
-        with self.in_flight_lock as in_flight:
-            pause, resume = in_flight.choose_partitions_to_pause_and_resume()
-        if pause:
-            subscription.pause(pause)
-        if resume:
-            subscription.resume(resume)
+    def _raise_error_of_other_threads(self) -> None:
+        if (error := self.error or self._slots.error or self._maintenance.error) is not None:
+            raise error
 
     def _rejoin_after_error(self, error: PublishError) -> None:
         """Joins the group again after the broker took this member for dead, or the client broke. Messages in flight are
@@ -518,10 +524,9 @@ class Worker:
             outages.back(self.broker.url, self.group)
         with self.in_flight_lock as in_flight:
             in_flight.assign(partitions)
-        if self._subscription is not None:  # at once, or this very poll would bring records to a paused consumer
-            self._pause_or_resume_partitions(self._subscription)
+        self.prepare_poll()  # at once, or this very poll would bring records to a paused consumer
         self._note_topic_ids()
-        self._shared.wake.set()
+        self._shared.wake_maintenance()
 
     def _on_partitions_revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
         gone = set(partitions)
@@ -534,6 +539,12 @@ class Worker:
             self._acknowledge_settled(self._subscription)
         with self.in_flight_lock as in_flight:
             in_flight.revoke(partitions)
+
+    def _acknowledge_settled(self, subscription: Subscription) -> None:
+        with self.in_flight_lock as in_flight:
+            settled = in_flight.acknowledge()
+        if settled:
+            subscription.ack(settled)
 
     def _has_records_in_flight(self, partitions: set[Partition] | None = None) -> bool:
         with self.in_flight_lock as in_flight:
@@ -589,17 +600,15 @@ class Worker:
             time.sleep(_BUSY_POLL_S)
         with self.in_flight_lock as in_flight:
             in_flight.stop()
-        while not self._thread_pool.join(time.monotonic() + 2 * _BUSY_POLL_S) and has_time():
+        while not self._slots.have_ended.wait(2 * _BUSY_POLL_S) and has_time():
             self._poll_to_stay_in_group()
             if time.monotonic() >= leave_at_s:
                 self._hand_over_to_other_workers()
 
     def _abort_running_handlers(self, stop_timeout_s: float) -> None:
-        with self.in_flight_lock as in_flight:
-            late = in_flight.halt()
-        self._thread_pool.replace_threads(late)
-        self._thread_pool.join(time.monotonic() + rollback_s(stop_timeout_s))
-        self._thread_pool.close()
+        self._slots.halt()
+        self._slots.have_ended.wait(rollback_s(stop_timeout_s))
+        self._slots.close()
 
     def _hand_over_to_other_workers(self) -> None:
         """Lets other workers go on with all keys but those of the last runs. It leaves a log's group, unless a run needs its
@@ -621,12 +630,10 @@ class Worker:
 
     def _poll_to_stay_in_group(self) -> list[Record]:
         """Polls, so that this worker stays in the group while the last batches run. Returns records that still come."""
-        self._thread_pool.replace_overdue_threads()
         subscription = self._subscription
         if subscription is None:
             return []
-        self._acknowledge_settled(subscription)
-        self._pause_or_resume_partitions(subscription)
+        self.prepare_poll()
         try:
             return subscription.poll(1, 0.0)
         except (PublishError, PositionLost, ConfigError) as error:

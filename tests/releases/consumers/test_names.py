@@ -16,6 +16,7 @@ from bothends.stores.transactions import in_transaction
 from tests.releases.consumers.conftest import body, both_brokers, cloud_event
 from tests.waiting import until
 from tests.worker.conftest import Booked
+from tests.worker.looking import look
 from tests.worker.working import Run, fast_time, working
 
 pytestmark = fast_time
@@ -38,7 +39,7 @@ def test_positions_keep_their_form_until_the_topic_is_made_anew(old):
     assert old.effects() == [f"{old.topic}:0:1"]
 
     with old.working() as worker:
-        until(lambda: worker.in_flight_lock.wait_for(lambda in_flight: in_flight.partitions, 0))
+        until(lambda: look(worker, lambda in_flight: in_flight.partitions))
         old.broker.delete_topic(old.topic)
         old.broker.create_topic(old.topic, 1)
         old.publish("a")

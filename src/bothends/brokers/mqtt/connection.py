@@ -75,9 +75,11 @@ def _limit(timeout_s: float | None) -> float:
     return time_left(ANSWER_S if timeout_s is None else timeout_s)
 
 
-def wait_for_any(connections: Iterable[Connection], timeout_s: float) -> bool:
-    """Returns True as soon as ``step`` has something to do on one of the connections."""
+def wait_for_any(connections: Iterable[Connection], timeout_s: float, wakeup: socket.socket | None = None) -> bool:
+    """Returns True as soon as ``step`` has something to do on one of the connections, or ``wakeup`` can be read."""
     with _Selector() as selector:
+        if wakeup is not None:
+            selector.register(wakeup, selectors.EVENT_READ)
         for connection in connections:
             client = connection.client
             if (own := client.socket()) is None or (isinstance(own, ssl.SSLSocket) and own.pending()):

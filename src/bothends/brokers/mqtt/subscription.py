@@ -3,10 +3,12 @@ connects only to the partitions that it holds in the consumer's database."""
 
 from __future__ import annotations
 
+import socket
 import threading
 import time
 import uuid
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, cast
 
 from bothends.brokers.contract import Partition, QueueState, StartAt
@@ -51,10 +53,25 @@ class _Arrival(threading.Event):
     def __init__(self, readers: dict[Partition, Reader]) -> None:
         super().__init__()
         self._readers = cast(dict[Partition, SessionReader], readers)
+        self._wakeup, self._waker = socket.socketpair()
+        self._wakeup.setblocking(False)
+        self._waker.setblocking(False)
+
+    def set(self) -> None:
+        super().set()
+        with suppress(OSError):  # it is full, and so readable, or the subscription is closed
+            self._waker.send(b"!")
 
     def wait(self, timeout: float | None = None) -> bool:
         connections = [reader.connection for reader in self._readers.values() if reader.has_room()]
-        return wait_for_any(connections, timeout or 0.0) if connections else super().wait(timeout)
+        is_ready = wait_for_any(connections, timeout or 0.0, self._wakeup)
+        with suppress(BlockingIOError):
+            self._wakeup.recv(4096)
+        return is_ready
+
+    def close(self) -> None:
+        self._wakeup.close()
+        self._waker.close()
 
 
 class MqttSubscription(QueueSubscription):
@@ -64,7 +81,8 @@ class MqttSubscription(QueueSubscription):
         self, server: MqttServer, members: Memberships, group: str, topics: Sequence[str], *, lease_s: float, **options: Any
     ) -> None:
         super().__init__(server, group, topics, **options)
-        self._mqtt, self._counts, self._woken = server, _Counts(), _Arrival(self._readers)
+        self._mqtt, self._counts = server, _Counts()
+        self._woken = self._arrival = _Arrival(self._readers)
         self._count_at_s: dict[str, float] = {}
         self._member = Member(group, f"anonymous-{uuid.uuid4().hex}", self._topics, StartAt())
         self._groups = members.seat(at_most_once=False, records=cast(Records, self._counts))
@@ -135,6 +153,7 @@ class MqttSubscription(QueueSubscription):
         try:
             super().close()
         finally:
+            self._arrival.close()
             try:
                 self._groups.leave(self._member)
             except StoreUnavailable as error:

@@ -73,7 +73,7 @@ class QueueSubscription:
         self._refusals: dict[Partition, PublishError] = {}
         self._ids: dict[str, str] = {}
         self._woken = threading.Event()
-        self._stopping = self._closed = False
+        self._must_return = self._stopping = self._closed = False
 
     def poll(self, max_records: int, timeout_s: float) -> list[Record]:
         if self._closed:
@@ -86,9 +86,15 @@ class QueueSubscription:
                         self._open(partition)
                 records = self._take(max_records)
                 self._report()
-                if records or (left_s := deadline - time.monotonic()) <= 0:
+                if records or self._must_return or (left_s := deadline - time.monotonic()) <= 0:
+                    self._must_return = False
                     return records
                 self._woken.wait(min(left_s, _TICK_S))
+
+    def wake(self) -> None:
+        """Makes the current poll, or else the next one, return without waiting. Any thread may call it."""
+        self._must_return = True
+        self._woken.set()
 
     def _wanted(self) -> list[Partition]:
         """Returns the partitions that this worker should read now."""

@@ -79,8 +79,8 @@ class Borrower(Protocol):
     def again_in_s(self, failures: int) -> float | None:
         """Returns the pause before another ``ask``, after ``refused`` has returned False so often. None if it is an outage."""
 
-    def give_back(self) -> None:
-        """Ends the loan, if there is one."""
+    def give_back(self, *, is_last: bool = False) -> None:
+        """Ends the loan, if there is one. It ``is_last`` if the runner's commands have ended."""
 
     def closing(self) -> AbstractContextManager[object]:
         """Surrounds the closing of the loan's connection, and ends that loan. Another user may get a new one meanwhile."""
@@ -180,7 +180,7 @@ class ConnectionOwner(ABC, Generic[K]):
             raise StoreUnavailable("the connection is closed")
         return self.attached
 
-    def release_connection(self) -> Calls[None]:
+    def release_connection(self, *, is_last: bool = False) -> Calls[None]:
         """Ends one ``acquire_connection``. A connection that is not as it was lent stays until the last command, since
         it tells what has become of the run."""
         if (borrower := self._borrower) is None:
@@ -190,7 +190,7 @@ class ConnectionOwner(ABC, Generic[K]):
             return
         yield borrower.lock
         try:
-            self._return_connection(borrower)
+            self._return_connection(borrower, is_last=is_last)
             if self._commands_ended:
                 yield from self._close_if_unused()
         finally:
@@ -200,7 +200,7 @@ class ConnectionOwner(ABC, Generic[K]):
         """Releases the connection that the commands have acquired."""
         if self._borrower is not None and not self._must_borrow:
             self._must_borrow = True
-            yield from self.release_connection()
+            yield from self.release_connection(is_last=self._commands_ended)
 
     def _end_loan(self) -> Calls[None]:
         """Gives the connection back after the last command, or closes it."""
@@ -269,7 +269,7 @@ class ConnectionOwner(ABC, Generic[K]):
         if self._is_before_begin:
             guard.move(Phase.OUTSIDE)
 
-    def _return_connection(self, borrower: Borrower) -> None:
+    def _return_connection(self, borrower: Borrower, *, is_last: bool) -> None:
         if self._connection_users or (attached := self.attached) is None or not _is_as_lent(attached):
             return
         guard = attached.guard
@@ -278,7 +278,7 @@ class ConnectionOwner(ABC, Generic[K]):
         guard.raised = None
         self.attached = None
         attached.orm.give_back()
-        borrower.give_back()
+        borrower.give_back(is_last=is_last)
 
     # Opening and closing
 
@@ -351,6 +351,7 @@ def _is_as_lent(attached: AttachedConnection[Connection | AsyncConnection]) -> b
     guard = attached.guard
     return (
         attached.connection.usable()
+        and not (guard.revoked is not None and guard.revoked())  # another thread closes such a connection to SQLite
         and guard.state() is TransactionIs.ENDED
         and not (guard.guarded or guard.changed_settings or guard.left_session_state or guard.emitted or guard.contended)
     )

@@ -60,6 +60,9 @@ class DiscardedRuns:
         if unstored := [delivery for delivery in ran if delivery.outcome is None]:
             self._unreported.append(Discard(unstored, reason(), False))
 
+    def has_any(self) -> bool:
+        return bool(self._unreported)
+
     def take(self) -> list[Discard]:
         """Returns what was discarded since the last call."""
         found, self._unreported = self._unreported, []

@@ -1,0 +1,20 @@
+"""Lets a handler's framework clean up on a pool thread when that thread ends."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+
+__all__ = ["at_thread_end", "end_thread"]
+
+_clean_ups = threading.local()
+
+
+def at_thread_end(clean_up: Callable[[], None]) -> None:
+    """Has ``end_thread`` call this function on the current thread, once however often it is given."""
+    vars(_clean_ups).setdefault("functions", set()).add(clean_up)
+
+
+def end_thread() -> None:
+    for clean_up in vars(_clean_ups).pop("functions", ()):
+        clean_up()

@@ -1,0 +1,113 @@
+"""The reader is one thread that polls for all consumers of a host where the database is the broker, with one statement.
+
+Nothing on it may wait for one consumer. So a worker leaves the reader for a thread of its own whenever it must join its
+group, give up partitions, meet an error or stop, and comes back afterwards. Jobs have a reader that polls nothing.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Protocol
+
+from bothends.brokers.log.shared_poller import SharedPoller
+from bothends.brokers.log.subscription import LogSubscription
+from bothends.core.thread_context import empty_context
+from bothends.message import Record
+from bothends.worker.in_flight_lock import HostLock
+
+__all__ = ["Reader"]
+
+_CHECK_EVERY_S = 0.1
+_ROUND_EVERY = 5
+"""At every fifth check all workers acknowledge and poll, although they have no news."""
+
+
+class Member(Protocol):
+    """A worker, as the reader sees it."""
+
+    needs_poll: bool
+    on_wake: Callable[[], None] | None
+    error: BaseException | None
+
+    def may_stay_with_reader(self) -> bool: ...
+
+    def prepare_poll(self) -> int:
+        """Acknowledges, pauses and resumes. Returns how many records the poll may fetch."""
+
+    def take_records(self, records: list[Record]) -> None: ...
+
+
+class Reader:
+    """Has a thread while it has members."""
+
+    def __init__(self, lock: HostLock, poller: SharedPoller | None) -> None:
+        self._lock = lock
+        self._poller = poller
+        self._members: dict[Member, tuple[LogSubscription | None, Callable[[], None]]] = {}
+        """Is replaced under the lock, so the thread reads it without."""
+        self._is_running = False
+        self._woken = threading.Event()
+
+    def add(self, member: Member, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
+        """Polls for the member until it needs a thread of its own, and then calls ``resume``."""
+        member.on_wake = self._wake
+        if self._poller is not None and subscription is not None:
+            self._poller.watch(subscription, partial(self._note_news, member))
+        with self._lock:
+            self._members = self._members | {member: (subscription, resume)}
+            was_running, self._is_running = self._is_running, True
+        if not was_running:
+            threading.Thread(target=self._run, name="bothends-reader", daemon=True, **empty_context()).start()
+        self._note_news(member)
+
+    def _note_news(self, member: Member) -> None:
+        member.needs_poll = True
+        self._wake()
+
+    def _wake(self) -> None:
+        if not self._woken.is_set():
+            self._woken.set()
+
+    def _run(self) -> None:
+        check_at_s, checks = 0.0, 0
+        while self._members or self._has_members():
+            is_woken = self._woken.wait(max(0.0, check_at_s - time.monotonic()))
+            self._woken.clear()
+            is_round = False
+            if not is_woken or time.monotonic() >= check_at_s:
+                check_at_s, checks = time.monotonic() + _CHECK_EVERY_S, checks + 1
+                is_round = not checks % _ROUND_EVERY
+                self._release([member for member in self._members if not member.may_stay_with_reader()])
+            if due := [member for member in self._members if is_round or member.needs_poll]:
+                try:
+                    self._poll(due)
+                except Exception as error:
+                    for member in due:
+                        member.error = error
+                    self._release(due)
+
+    def _has_members(self) -> bool:
+        with self._lock:
+            self._is_running = bool(self._members)
+            return self._is_running
+
+    def _poll(self, due: list[Member]) -> None:
+        subscriptions = {member: self._members[member][0] for member in due}
+        rooms = {member: member.prepare_poll() for member in due}
+        wanted = {subscription: rooms[member] for member, subscription in subscriptions.items() if subscription is not None}
+        found = {} if self._poller is None else self._poller.poll(wanted)
+        for member, subscription in subscriptions.items():
+            member.take_records([] if subscription is None else found.get(subscription, []))
+
+    def _release(self, members: Iterable[Member]) -> None:
+        for member in members:
+            subscription, resume = self._members[member]
+            with self._lock:
+                self._members = {other: value for other, value in self._members.items() if other is not member}
+            if self._poller is not None and subscription is not None:
+                self._poller.watch(subscription, None)
+            member.on_wake = None
+            resume()

@@ -1,0 +1,226 @@
+"""Starts the work of one consumer, and takes it away from a thread whose handler runs too long.
+
+    work is ready ─▶ a loan is requested ─▶ it is granted: a batch is cut ─▶ pool thread, or task ─▶ settle, end the loan
+
+The lender is the only queue. So work that waits needs no thread, and its batch can still grow.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from threading import Event
+
+from bothends.core.connection_loans import WITH_DJANGO, Loan
+from bothends.handling.transactions.commands import Abandoned
+from bothends.handling.transactions.delivery import log_fields
+from bothends.stores.steps import drive
+from bothends.system import deadline
+from bothends.telemetry import logs
+from bothends.worker.connection_borrower import connection_kind_of, first_need_of
+from bothends.worker.connection_lender import PooledConnection
+from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.shared_state import SharedState
+from bothends.worker.slot import Slot, Waits
+from bothends.worker.tasks import Tasks
+from bothends.worker.work import Stall, TimedOut
+
+__all__ = ["ABANDONED_MAX", "EXIT_STUCK", "Slots"]
+
+ABANDONED_MAX = 4
+"""Too many abandoned threads of one consumer are stuck from this number on."""
+_ENDS_WITHIN_S = 5.0
+"""Seconds that an abandoned thread gets to end before it counts as stuck. One that waits for the database ends at once."""
+_ENDING_MAX = 32
+"""There are also too many if this many more are abandoned than working. Short timeouts add them quickly."""
+EXIT_STUCK = 76
+_CHECK_EVERY_S = 0.25
+"""Most seconds between two checks while work runs. A deadline that is further off when its run begins is met exactly."""
+_REMEDY = "give the handlers' calls to other systems timeouts of their own"
+_log = logs.get("worker")
+
+
+class Slots:
+    """Python cannot end a thread, so only a new process frees what stuck handlers have taken. ``exit`` ends this process. If it
+    is None, the process is the application's: the worker then takes no new work while too many threads are stuck.
+    ``wake_poller`` is called when ``InFlight.needs_poll``. The host's lock guards the private fields."""
+
+    def __init__(self, shared: SharedState, exit: Callable[[int], object] | None, wake_poller: Callable[[], None]) -> None:
+        consumer = shared.config.consumer
+        self.error: BaseException | None = None
+        """Why some work has neither ended nor goes on. The worker must end then, or the work's keys would wait for ever."""
+        self.problem: str | None = None
+        """Why the worker takes no new work."""
+        self.have_ended = Event()
+        """Is set when the worker stops, and no work runs."""
+        self._shared = shared
+        self._host = shared.host
+        self._in_flight = shared.in_flight_lock.in_flight
+        self._exit = exit
+        self._wake_poller = wake_poller
+        self._kind = connection_kind_of(consumer)
+        self._first_need = first_need_of(consumer)
+        self._tasks = Tasks(shared, self._finish, self._fail) if consumer.is_async else None
+        self._slots: dict[int, Slot] = {}
+        self._running: set[Slot] = set()
+        self._request: Loan[PooledConnection] | None = None
+        """The loan for the next work."""
+        self._phase = Phase.RUNNING
+        self._abandoned: dict[Slot, float] = {}
+        """Slots whose abandoned thread has not ended, with the time from which it counts as stuck (monotonic seconds)."""
+
+    def start(self, connections: int | None) -> None:
+        """``connections`` is the setting."""
+        config = self._shared.config
+        consumer = config.consumer
+        self._host.lender.add_worker(consumer, connections, 1 if consumer.service.orm is None else WITH_DJANGO)
+        connects = consumer.topics and config.store.dialect.has_server and self._host.lender.is_first_of_kind(self._kind)
+        with self._shared.in_flight_lock as in_flight:
+            self._shared.in_flight_lock.on_news = self._react_to_news
+            self._host.clock_thread.add(self._check, self._host.clock)
+            self._host.threads.count_workers(1)
+            in_flight.has_news = True
+            if connects:
+                self._start(slot := Slot(self._shared, -1), slot.connect())
+
+    def halt(self) -> None:
+        """Takes the work from all handlers that still run, so that it is rolled back."""
+        with self._shared.in_flight_lock as in_flight:
+            self._take_over(in_flight.halt())
+
+    def close(self) -> None:
+        with self._host.lock:
+            self._host.clock_thread.remove(self._check)
+            self._host.threads.count_workers(-1)
+        self._host.lender.remove_worker(self._shared.config.consumer)
+
+    # Under the lock
+
+    def _react_to_news(self) -> None:
+        in_flight = self._in_flight
+        if in_flight.phase is not self._phase:
+            self._phase = in_flight.phase
+            self._host.lock.afterwards += [slot.wake for slot in self._running]
+            self._host.clock_thread.check_by(0.0)
+        self._start_ready_work(in_flight)
+        if self._running:
+            self._host.clock_thread.check_by(
+                min((now_s := time.monotonic()) + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s))
+            )
+        elif in_flight.phase is not Phase.RUNNING:
+            self.have_ended.set()
+        if in_flight.needs_poll:
+            self._host.lock.afterwards.append(self._wake_poller)
+        in_flight.has_news = in_flight.needs_poll = False
+
+    def _start_ready_work(self, in_flight: InFlight) -> None:
+        lender = self._host.lender
+        while (index := in_flight.next_slot()) is not None:
+            if self._request is None and self._first_need is not None:
+                self._request = lender.request(self._shared.group, self._kind, self._first_need)
+            if self._request is not None and lender.is_waiting(self._request, self._react_to_news):
+                return
+            if (slot := self._slots.get(index)) is None:
+                slot = self._slots[index] = Slot(self._shared, index)
+            if (work := in_flight.hand_out(index, slot.batch_size, time.monotonic())) is None:
+                break
+            slot.borrower.spare_loan, self._request = self._request, None
+            self._start(slot, slot.process_work(work))
+        if self._request is not None:
+            lender.end(self._request)
+            self._request = None
+
+    def _start(self, slot: Slot, steps: Waits[None]) -> None:
+        self._running.add(slot)
+        if self._tasks is None:
+            self._host.threads.submit(partial(self._run_on_thread, slot, steps), partial(self._fail, slot))
+        else:
+            self._tasks.start(slot, steps)
+
+    def _finish(self, slot: Slot) -> None:
+        self._running.discard(slot)
+        self._abandoned.pop(slot, None)
+        slot.borrower.end_spare_loan()
+        slot.settle(self._in_flight)
+        self._react_to_news()
+
+    def _take_over(self, late: Sequence[TimedOut]) -> None:
+        """Gives each work to a new slot, which needs no loan to get a thread."""
+        for one in late:
+            old = self._slots[index := one.work.thread]
+            self._running.remove(old)
+            self._host.lock.afterwards.append(old.abandon)
+            slot = self._slots[index] = Slot(self._shared, index)
+            self._start(slot, slot.take_over_timed_out_work(one))
+
+    # Without the lock
+
+    def _run_on_thread(self, slot: Slot, steps: Waits[None]) -> Callable[[], None] | None:
+        began_s = time.thread_time()
+        try:
+            drive(steps, slot.execute_or_wait)
+        except BaseException as error:
+            try:
+                slot.runner.close()
+            finally:
+                self._fail(slot, error)
+            return None  # an abandoned handler may have left anything behind on this thread
+        slot.cpu_s = time.thread_time() - began_s
+        return partial(self._finish, slot)
+
+    def _fail(self, slot: Slot, error: BaseException) -> None:
+        if isinstance(error, Abandoned):
+            _log.debug("abandoned_handler_returned", consumer=self._shared.group)
+        else:
+            self.error = self.error or error
+        with self._host.lock:
+            self._finish(slot)
+
+    def _check(self) -> None:
+        """Replaces the threads whose handler has run past its deadline, and cancels the tasks that cannot commit."""
+        if not (self._running or self._abandoned or self.problem):
+            return
+        try:
+            with self._shared.in_flight_lock as in_flight:
+                late = in_flight.time_out(now_s := time.monotonic(), deadline.left_s)
+                for one in late:
+                    self._abandoned[self._slots[one.work.thread]] = now_s + _ENDS_WITHIN_S
+                    self._host.lock.afterwards.append(partial(self._log_timeout, one, len(self._abandoned)))
+                self._take_over(late)
+                if self._tasks is not None:
+                    self._tasks.cancel_those_that_cannot_commit(self._running, in_flight)
+                self._host.clock_thread.check_by(
+                    min(now_s + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s), in_flight.next_deadline_s())
+                )
+                abandoned, stuck = len(self._abandoned), sum(stuck_at <= now_s for stuck_at in self._abandoned.values())
+            self._react_to_stuck_threads(abandoned, stuck >= ABANDONED_MAX or abandoned >= in_flight.slot_count + _ENDING_MAX)
+        except Exception as error:
+            self.error = self.error or error
+
+    def _log_timeout(self, late: TimedOut, abandoned: int) -> None:
+        timeout_s = self._shared.config.timeout_of(late.culprits[0].handler)
+        _log.error(
+            "handler_abandoned", **log_fields(self._shared.group, late.culprits), timeout_s=timeout_s, abandoned=abandoned
+        )
+
+    def _react_to_stuck_threads(self, abandoned: int, too_many: bool) -> None:
+        if too_many and self._exit is not None:
+            _log.critical("too_many_handlers_stuck", abandoned=abandoned, effect="this process restarts", do=_REMEDY)
+            with self._host.lock:
+                self._abandoned.clear()
+            self._exit(EXIT_STUCK)
+        elif too_many != (self.problem is not None):
+            self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
+            with self._shared.in_flight_lock as in_flight:
+                in_flight.set_stuck(None if self.problem is None else Stall(time.monotonic(), self.problem))
+            if too_many:
+                _log.critical(
+                    "too_many_handlers_stuck",
+                    consumer=self._shared.group,
+                    abandoned=abandoned,
+                    effect="this consumer takes no messages until they end, or the process restarts",
+                    do=_REMEDY,
+                )
+            else:
+                _log.info("stuck_handlers_ended", consumer=self._shared.group)

@@ -1,0 +1,112 @@
+"""Runs the work of coroutine handlers. A work is one task on the event loop, up to and including settling.
+
+Decoding a batch and reporting a failure run user code that may block, and the loop may be the application's. So a pool thread
+makes these steps, for one work of the consumer at a time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import cast
+
+from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.transactions.commands import Commands, Released
+from bothends.worker.connection_borrower import call_on_loop
+from bothends.worker.in_flight import InFlight
+from bothends.worker.shared_state import SharedState
+from bothends.worker.slot import Slot, Wait, Waits
+
+__all__ = ["Tasks"]
+
+
+class Tasks:
+    """``finish`` ends a slot's work under the host's lock, and ``fail`` ends it with an error, without the lock."""
+
+    def __init__(
+        self, shared: SharedState, finish: Callable[[Slot], None], fail: Callable[[Slot, BaseException], None]
+    ) -> None:
+        assert shared.loop is not None
+        self._loop = shared.loop
+        self._host = shared.host
+        self._finish = finish
+        self._fail = fail
+        self._queue: deque[tuple[Slot, Waits[None]]] = deque()
+        """The works that need a thread. The first has one. The host's lock guards this."""
+        self._tasks: dict[Slot, asyncio.Task[None]] = {}
+        """The loop has only weak references to its tasks."""
+
+    def start(self, slot: Slot, steps: Waits[None]) -> None:
+        """Makes the next step on a thread, and goes on with a task. Must be called under the lock, like the next method."""
+        self._queue.append((slot, steps))
+        if len(self._queue) == 1:
+            self._submit_first()
+
+    def cancel_those_that_cannot_commit(self, slots: Iterable[Slot], in_flight: InFlight) -> None:
+        for slot in slots:
+            if in_flight.must_cancel(slot.permit.work):
+                self._host.lock.afterwards.append(partial(call_on_loop, self._loop, cast(AsyncRunner, slot.runner).cancel))
+
+    def _submit_first(self) -> None:
+        slot, steps = self._queue[0]
+        self._host.threads.submit(partial(self._step_on_thread, slot, steps), partial(self._fail, slot))
+
+    def _step_on_thread(self, slot: Slot, steps: Waits[None]) -> Callable[[], None]:
+        began_s = time.thread_time()
+        has_ended = False
+        try:
+            wanted = next(steps, None)
+            slot.cpu_s += time.thread_time() - began_s
+            if not (has_ended := wanted is None):
+                self._loop.call_soon_threadsafe(self._create_task, slot, steps, wanted)
+        except BaseException as error:
+            self._fail(slot, error)
+        return partial(self._end_step, has_ended)
+
+    def _end_step(self, has_ended: bool) -> None:
+        slot, _ = self._queue.popleft()
+        if self._queue:
+            self._submit_first()
+        if has_ended:
+            self._finish(slot)
+
+    def _create_task(self, slot: Slot, steps: Waits[None], wanted: Commands[None] | Wait) -> None:
+        self._tasks[slot] = self._loop.create_task(self._run(slot, steps, wanted))
+
+    async def _run(self, slot: Slot, steps: Waits[None], wanted: Commands[None] | Wait | None) -> None:
+        runner = cast(AsyncRunner, slot.runner)
+        try:
+            while wanted is not None and not isinstance(wanted, Wait):
+                wanted = await _execute(runner, steps, wanted)
+            slot.cpu_s, runner.cpu_s = slot.cpu_s + runner.cpu_s, 0.0
+            if wanted is not None:
+                with contextlib.suppress(TimeoutError, asyncio.CancelledError):  # the slot finds out whether it may go on
+                    await slot.wait_on_loop(wanted)
+        except Exception as error:
+            self._fail(slot, error)
+            return
+        finally:
+            del self._tasks[slot]
+        with self._host.lock:
+            if wanted is None:
+                self._finish(slot)
+            else:
+                self.start(slot, steps)
+
+
+async def _execute(runner: AsyncRunner, steps: Waits[None], commands: Commands[None]) -> Commands[None] | Wait | None:
+    """Returns what the slot wants next, or None if its work has ended."""
+    try:
+        try:
+            await runner.drive(commands)
+        except asyncio.CancelledError:
+            return steps.throw(Released("the process is stopping, or the partition was given up"))
+        except Exception as error:
+            return steps.throw(error)
+        return next(steps)
+    except StopIteration:
+        return None
