@@ -180,7 +180,7 @@ def test_a_stop_works_off_what_is_acknowledged_already(desk: Desk, broker: Memor
     run = Run(desk, broker)
     until(lambda: lag(desk, broker) == 0)
     run.ask_to_stop()
-    until(lambda: "stopping" in run.worker.in_flight_lock._in_flight._pauses)
+    until(lambda: "stopping" in run.worker.in_flight_lock.in_flight._pauses)
     go_on.set()
     run.stop()
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]
@@ -193,7 +193,7 @@ def test_a_worker_that_gives_its_partitions_to_another_works_off_what_is_acknowl
     with working(desk, broker, member="one"):
         until(lambda: lag(desk, broker) == 0)
         with working(desk, broker, member="two") as other:
-            until(lambda: bool(other.in_flight_lock._in_flight.partitions))
+            until(lambda: bool(other.in_flight_lock.in_flight.partitions))
             go_on.set()
             until(lambda: len(desk.effects()) == 20)
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]

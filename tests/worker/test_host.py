@@ -63,7 +63,7 @@ def test_with_one_connection_a_worker_goes_on_and_the_pulse_comes_first(
         stack.enter_context(closing(host.connect())).execute(Sql("select 1"))  # else a handler's thread may get the only one
         with working(desk, broker, lease_s=0.4, host=host) as worker:
             desk.sql("update bothends.consumers set paused = true")
-            until(lambda: "operator" in worker.in_flight_lock._in_flight._pauses)
+            until(lambda: "operator" in worker.in_flight_lock.in_flight._pauses)
             assert {vars(one)["event"] for one in caplog.records if one.levelno >= logging.WARNING} == {"fewer_connections"}
             with psycopg.connect(pg_database) as other:
                 other.execute("lock table bothends.parked")

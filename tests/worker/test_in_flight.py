@@ -69,7 +69,7 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
 
     desk.declare(handler, concurrency=1, timeout_s=HANG_S)
     with working(desk, broker) as worker:
-        until(lambda: bool(worker.in_flight_lock._in_flight._paused))
+        until(lambda: bool(worker.in_flight_lock.in_flight._paused))
         with worker.in_flight_lock as in_flight:
             assert len(in_flight) == 16
         go_on.set()

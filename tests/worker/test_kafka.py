@@ -46,7 +46,7 @@ def test_members_come_and_go_and_every_effect_is_there_once_and_in_order(desk: D
     until(lambda: len(desk.effects()) > 50)
     second = Run(desk, broker, member="m-1")
     publish(broker, desk, [(str(n), f"k{n % 31}") for n in range(400, 800)], topic)
-    until(lambda: bool(second.worker.in_flight_lock._in_flight.partitions))
+    until(lambda: bool(second.worker.in_flight_lock.in_flight.partitions))
     first.stop()
     publish(broker, desk, [(str(n), f"k{n % 31}") for n in range(800, 1000)], topic)
     until(lambda: len(desk.effects()) >= 1000)

@@ -72,7 +72,7 @@ def test_a_worker_that_is_refused_is_not_alive(desk: Desk, broker: Broker) -> No
     grow_old(desk)
     broker.claim(desk.consumer.name, DatabaseId("another", "postgresql://elsewhere/shop"))
     with pytest.raises(ConfigError, match="belongs to the database"), working(desk, broker) as worker:
-        until(lambda: worker.in_flight_lock._in_flight.phase is not Phase.RUNNING)
+        until(lambda: worker.in_flight_lock.in_flight.phase is not Phase.RUNNING)
     assert not status_of(desk)["worker_alive"]
 
 
