@@ -17,8 +17,8 @@ from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.missing_awaits import WatchedContext, note_unfinished
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.runner_core import USING_CONNECTION, RunnerCore
-from bothends.handling.transactions.commands import Command, Commands, Control, ExtraConnectionFailed, Released
+from bothends.handling.running.runner_core import RunnerCore
+from bothends.handling.transactions.commands import Command, Commands, Control, ExtraConnectionFailed, HandlerCall, Released
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import AsyncConnection, TransactionIs
 from bothends.stores.guard import Guard
@@ -110,8 +110,9 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             if attached is not None and not self._must_borrow:
                 if isinstance(command, Sql):
                     return await attached.connection.execute(command)
-                if isinstance(command, USING_CONNECTION):
-                    return await drive_async(self._execute_on_connection(command, attached), _call_and_await)
+                if isinstance(command, HandlerCall):
+                    with self._add_log_fields(command.deliveries):
+                        return await drive_async(self._call_handler_traced(command, attached), _call_and_await)
             return await drive_async(self._execute_command(command), _call_and_await)
         except asyncio.CancelledError as error:
             if not self.cancelled:

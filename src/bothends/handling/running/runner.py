@@ -11,8 +11,16 @@ from bothends.contexts import BatchContext, Context
 from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
 from bothends.handling.running.orm import Orm
-from bothends.handling.running.runner_core import USING_CONNECTION, RunnerCore
-from bothends.handling.transactions.commands import Abandoned, Command, Commands, Control, ExtraConnectionFailed, Released
+from bothends.handling.running.runner_core import RunnerCore
+from bothends.handling.transactions.commands import (
+    Abandoned,
+    Command,
+    Commands,
+    Control,
+    ExtraConnectionFailed,
+    HandlerCall,
+    Released,
+)
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import Connection
 from bothends.stores.guard import Guard
@@ -53,8 +61,9 @@ class Runner(RunnerCore[Connection]):
             attached.guard.note_thread()
             if isinstance(command, Sql):
                 return attached.connection.execute(command)
-            if isinstance(command, USING_CONNECTION):
-                return drive(self._execute_on_connection(command, attached), make)
+            if isinstance(command, HandlerCall):
+                with self._add_log_fields(command.deliveries):
+                    return drive(self._call_handler_traced(command, attached), make)
         return drive(self._execute_command(command), make)
 
     def _bind_guard(self, guard: Guard) -> None:

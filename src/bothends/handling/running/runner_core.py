@@ -52,10 +52,8 @@ from bothends.stores.guard import Guard, Phase
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
 
-__all__ = ["USING_CONNECTION", "RunnerCore"]
+__all__ = ["RunnerCore"]
 
-USING_CONNECTION = (HandlerCall, Begin, Commit)
-"""The frequent commands, besides ``Sql``, that ``_execute_on_connection`` carries out."""
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
 
@@ -273,7 +271,8 @@ class RunnerCore(ConnectionOwner[K]):
         return False
 
     def _execute_command(self, command: Command) -> Calls[Any]:
-        """Carries out any command but ``Control.FENCE``, and gets a connection if it needs one."""
+        """Carries out any command but ``Control.FENCE``, and gets a connection if it needs one. ``perform`` has a shorter
+        way for those that recur for each message."""
         if isinstance(command, Pause):
             yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
