@@ -115,3 +115,15 @@ def test_a_failure_on_the_reader_ends_its_workers_with_that_error(process, monke
     monkeypatch.setattr(SharedPoller, "poll", lambda *_: 1 / 0)
     until(lambda: not process.threads.has_work())
     assert [type(one.error) for one in process.threads.components] == [ZeroDivisionError] * 2
+
+
+@pytest.mark.parametrize("method", ["hand_out", "settle"])
+def test_a_fault_under_the_shared_lock_ends_only_its_own_worker(process, method):
+    process.start([lambda event: None] * 2, connections=1)
+    setattr(process.workers[0].in_flight_lock.in_flight, method, lambda *_: 1 / 0)
+    process.send("a")
+    broken, other = process.threads.components
+    until(lambda: broken.ended)
+    process.send("b")
+    until(lambda: process.handled()[1] == 2)
+    assert (type(broken.error), other.ended) == (ZeroDivisionError, False)

@@ -103,7 +103,10 @@ class Slots:
             self._phase = in_flight.phase
             self._host.lock.afterwards += [slot.wake for slot in self._running]
             self._host.clock_thread.check_by(0.0)
-        self._start_ready_work(in_flight)
+        try:
+            self._start_ready_work(in_flight)
+        except Exception as error:  # any thread may be here, and must go on with its own job
+            self.error = self.error or error
         if self._running:
             self._host.clock_thread.check_by(
                 min((now_s := time.monotonic()) + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s))
@@ -142,7 +145,10 @@ class Slots:
         self._running.discard(slot)
         self._abandoned.pop(slot, None)
         slot.borrower.end_spare_loan()
-        slot.settle(self._in_flight)
+        try:
+            slot.settle(self._in_flight)
+        except Exception as error:
+            self.error = self.error or error
         self._react_to_news()
 
     def _take_over(self, late: Sequence[TimedOut]) -> None:
