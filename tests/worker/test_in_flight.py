@@ -108,7 +108,6 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
 @pytest.mark.needs("postgresql")
 @fast_time
 def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.stores.postgresql.connection._is_busy", lambda pgconn: True)
     decoded: list[Record] = []
     plain, ahead, ids = slot.read_envelope, [], [str(n) for n in range(60)]
     monkeypatch.setattr(slot, "read_envelope", lambda consumer, one: (decoded.append(one), plain(consumer, one))[1])
