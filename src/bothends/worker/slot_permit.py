@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
@@ -171,15 +171,16 @@ class SlotPermit(Permit):
     def void(self) -> str | None:
         return self.work.void
 
-    @contextmanager
-    def calling(self, effect: EffectKey) -> Iterator[None]:
+    def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
+        """Is no ``contextmanager``, which would assign to the traceback of the call's error. That may be frozen."""
+        self._call_under_lock(self.work.effects.add, effect)
+        ending = ExitStack()
+        ending.callback(self._call_under_lock, self.work.effects.discard, effect)
+        return ending
+
+    def _call_under_lock(self, change: Callable[[EffectKey], None], effect: EffectKey) -> None:
         with self._lock:
-            (effects := self.work.effects).add(effect)
-        try:
-            yield
-        finally:
-            with self._lock:
-                effects.discard(effect)
+            change(effect)
 
     # Crash suspects
 
