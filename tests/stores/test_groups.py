@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import pytest
 
 from bothends.stores import Store, open_store
-from bothends.stores.groups import GroupShare, LogPosition, TopicLog
+from bothends.stores.groups import GroupShare, Load, LogPosition, TopicLog
 from bothends.stores.steps import Sql, Steps, run
 from tests.waiting import HANG_S
 
@@ -22,6 +22,7 @@ class Member:
 
     def __init__(self, store: Store, group: str, name: str) -> None:
         self.rows, self.group, self.name, self.token = store.groups, group, name, f"{name}'s token"
+        self.load = Load.FREE
         self.connection = store.connect_groups()
         if store.dialect.name == "postgresql":
             self.connection.execute(Sql(f"set lock_timeout = '{HANG_S}s'", rows=False))
@@ -30,7 +31,7 @@ class Member:
         return run(steps, self.connection)
 
     def beating(self) -> Steps[GroupShare | None]:
-        return self.rows.beat(self.group, self.name, self.token, [LOG], ["orders"], lease_s=LEASE_S)
+        return self.rows.beat(self.group, self.name, self.token, [LOG], ["orders"], lease_s=LEASE_S, load=self.load)
 
     def begin(self, steps: Steps[Any], statements: int) -> Sql:
         """Runs the first statements, and freezes before the next one, which is returned."""
@@ -128,6 +129,30 @@ def test_positions_move_forward_only_unless_an_operator_sets_them(pair: tuple[Me
     assert member.do(member.rows.set_position(*setting, lease_s=LEASE_S)) is True
     assert member.do(member.rows.store(member.group, [mine[0]._replace(position=50)])) == [], "it has to begin there"
     assert [one.position for one in member.beat()] == [7, 30]
+
+
+def test_a_member_that_has_stepped_aside_is_still_a_member(pair: tuple[Member, Member]) -> None:
+    """Earlier releases decide anew only when the tokens change, so stepping aside and coming back must both change them."""
+
+    def tokens() -> frozenset[str]:
+        share = other.do(other.beating())
+        assert share is not None
+        renewal = other.do(other.rows.renew([other.group], [other.token], lease_s=LEASE_S))
+        assert renewal.digests[other.token]._replace(epochs=0, taken=0) == share.digest._replace(epochs=0, taken=0)
+        return share.digest.members
+
+    aside, other = pair
+    aside.join()
+    before = tokens()
+    aside.load = Load.ASIDE
+    assert aside.beat() == []
+    assert tokens() != before
+    assert len(other.beat()) == 2
+    other.ages()
+    assert other.do(other.rows.forget(other.group, lease_s=LEASE_S)) is False
+    aside.load = Load.BUSY
+    assert len(aside.beat()) == 2
+    assert tokens() == before
 
 
 def test_a_name_that_is_taken_over_has_its_partitions_at_once(pair: tuple[Member, Member]) -> None:

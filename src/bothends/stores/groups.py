@@ -9,6 +9,7 @@ nothing, and the member decides again at its next heartbeat.
 from __future__ import annotations
 
 import copy
+import enum
 import json
 import zlib
 from collections import defaultdict
@@ -27,6 +28,7 @@ __all__ = [
     "Digest",
     "GroupRows",
     "GroupShare",
+    "Load",
     "LogPosition",
     "Renewal",
     "TopicLog",
@@ -56,10 +58,29 @@ _REPLACED = "token = excluded.token, topics = excluded.topics, seen = excluded.s
 RENEW = """update {s}.group_members set seen = {seconds} where group_name {text:groups} and token in (
         select token from {s}.group_members where group_name {text:groups} and token {text:tokens} {skip})
     returning 'renewed', group_name, token, 0, 0, 0"""
-DIGESTS = f"""select 'live', group_name, token, 0, 0, 0 from {{s}}.group_members where group_name {{text:groups}} and {_LIVE}
+_BUSY = "!busy"
+"""Follows the topics in the row of a member that is not free. No topic has this name, so earlier releases ignore it."""
+DIGESTS = f"""select 'live', group_name, token, case when topics like '%"{_BUSY}"]' then 1 else 0 end, 0, 0
+    from {{s}}.group_members where group_name {{text:groups}} and {_LIVE}
     union all select 'positions', group_name, '', count(*), sum(epoch), count(nullif(member, ''))
     from {{s}}.group_positions where group_name {{text:groups}} group by group_name
     union all select 'server', '', {{server}}, 0, 0, 0"""
+
+
+class Load(enum.Enum):
+    """Says whether a member can take work. ``worker/load_reporter.py`` decides that."""
+
+    FREE = enum.auto()
+    BUSY = enum.auto()
+    """It reads its share of the partitions, but others do not give up theirs for it."""
+    BLOCKED = enum.auto()
+    """It is busy, and messages wait behind its long runs. It gives up all partitions if other members are free."""
+    ASIDE = enum.auto()
+    """It is blocked, and has given them up. It is still a member, but its row lists no topic."""
+
+    def token(self, own: str) -> str:
+        """Returns the token in the member's row. The others share the partitions anew when it changes, as after a join."""
+        return f"{own}-aside" if self is Load.ASIDE else own
 
 
 class TopicLog(NamedTuple):
@@ -91,6 +112,8 @@ class Digest(NamedTuple):
     """Their sum, which grows whenever a partition is taken."""
     taken: int = 0
     """Partitions that name a member. It falls when one is given up."""
+    busy: int = 0
+    """Live members that are not free."""
 
 
 class Renewal(NamedTuple):
@@ -112,6 +135,8 @@ class GroupShare(NamedTuple):
     """Topics in which the group has partitions without a position. Call ``begin`` for them, then ``beat`` again."""
     digest: Digest
     """Of the rows from which this was decided."""
+    others_are_free: bool
+    """Whether each of its topics is also read by another member that is free."""
 
 
 class GroupRows:
@@ -161,17 +186,22 @@ class GroupRows:
         values = self._texts.values
         rows = yield from self._renew(groups=values(groups), tokens=values(tokens), lease_s=lease_s)
         live: dict[str, set[str]] = defaultdict(set)
-        sums: dict[str, list[int]] = {}
+        busy: dict[str, int] = defaultdict(int)
+        sums: dict[str, tuple[int, int, int]] = {}
         server = None
         for kind, group, token, *numbers in rows:
             if kind == "server":
                 server = token
             elif kind == "positions":
-                sums[group] = list(map(int, numbers))
+                sums[group] = int(numbers[0]), int(numbers[1]), int(numbers[2])
             else:
                 live[group].add(token)
+                busy[group] += int(numbers[0])
         renewed = [(group, token) for kind, group, token, *_ in rows if kind == "renewed"]
-        return Renewal({token: Digest(frozenset(live[group]), *sums.get(group, ())) for group, token in renewed}, server)
+        return Renewal(
+            {token: Digest(frozenset(live[group]), *sums.get(group, (0, 0, 0)), busy[group]) for group, token in renewed},
+            server,
+        )
 
     def _renew(self, **parameters: Any) -> Steps[list[tuple[Any, ...]]]:
         renewed = yield self._sql(RENEW, **parameters)
@@ -186,15 +216,19 @@ class GroupRows:
         topics: Sequence[str],
         *,
         lease_s: float,
+        load: Load = Load.FREE,
     ) -> Steps[GroupShare | None]:
         """Renews the member's lease and takes the free partitions that it should get. Returns None if another process has
         taken the name. ``logs`` are the existing ones among the member's ``topics``."""
+        listed = ([] if load is Load.ASIDE else sorted(topics)) + ([] if load is Load.FREE else [_BUSY])
         renewed = yield self._sql(
-            _MEMBER + self._texts.on_conflict("group_name, name", "seen = excluded.seen where m.token = excluded.token"),
+            _MEMBER + self._texts.on_conflict("group_name, name", f"{_REPLACED} where m.token in (:own, :aside)"),
             group_name=group,
             name=name,
-            token=token,
-            topics=json.dumps(sorted(topics)),
+            token=load.token(token),
+            topics=json.dumps(listed),
+            own=token,
+            aside=Load.ASIDE.token(token),
         )
         if not renewed.count:
             return None
@@ -203,7 +237,10 @@ class GroupRows:
             group_name=group,
             lease_s=lease_s,
         )
-        readers = {who: (whose, json.loads(read)) for who, whose, read in live.rows} | {name: (token, list(topics))}
+        readers = {who: (whose, json.loads(read)) for who, whose, read in live.rows} | {name: (load.token(token), listed)}
+        free = [read for who, (_, read) in readers.items() if who != name and _BUSY not in read]
+        others_are_free = all(any(topic in read for read in free) for topic in topics)
+        steps_aside = load is Load.ASIDE or (load is Load.BLOCKED and others_are_free)
         names = {whose: who for who, (whose, _) in readers.items()}
         found = yield self._sql(
             "select log, number, epoch, position, member from {s}.group_positions where group_name = :group_name",
@@ -221,18 +258,21 @@ class GroupRows:
         wanting = False
         missing = [log for log in logs if len(known.get(log.log, ())) < log.partitions]
         there = [log for log in logs if log not in missing]
-        for topic, log, partitions in there:
+        for topic, log, partitions in () if steps_aside else there:
             readers_of_it = sorted(who for who, (_, read) in readers.items() if topic in read)
             due = share(partitions, owners.get(log, {}), readers_of_it, name, zlib.crc32(topic.encode()))
             taking += [known[log][number] for number in due.take]
             surplus += [(log, number) for number in due.give_up]
             wanting = wanting or due.wanting
         mine = [known[log][number] for _, log, _ in there for number, who in owners.get(log, {}).items() if who == name]
+        if steps_aside:
+            surplus = [(one.log, one.number) for one in mine]
         if taking:
             mine += yield from self._take(group, token, taking)
         epochs = sum(row[2] for row in found.rows)
         taken = sum(bool(row[4]) for row in found.rows)
-        return GroupShare(sorted(mine), surplus, wanting, missing, Digest(frozenset(names), len(found.rows), epochs, taken))
+        digest = Digest(frozenset(names), len(found.rows), epochs, taken, sum(_BUSY in read for _, read in readers.values()))
+        return GroupShare(sorted(mine), surplus, wanting, missing, digest, others_are_free)
 
     def _take(self, group: str, token: str, taking: Sequence[LogPosition]) -> Steps[list[LogPosition]]:
         """Takes partitions, except those that another member has taken since they were read."""

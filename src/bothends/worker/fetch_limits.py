@@ -22,6 +22,8 @@ class FetchedRecords:
     """Counts records and their bytes. ``records_max`` is for all partitions together, but each may have ``partition_max``."""
 
     def __init__(self, records_max: int, partition_max: int) -> None:
+        self.claimed = 0
+        """How many messages other workers are running. Their records may wait for long, so they leave room for as many more."""
         self._records_max = records_max
         self._partition_max = partition_max
         self._records: dict[Partition, int] = {}
@@ -65,7 +67,7 @@ class FetchedRecords:
         if partition not in self._records:
             return 0.0
         records = max(self._partition_max, self._records_max // partitions)
-        return max(self._records[partition] / records, self._bytes[partition] * partitions / BYTES_MAX)
+        return max((self._records[partition] - self.claimed) / records, self._bytes[partition] * partitions / BYTES_MAX)
 
 
 def size_of(record: Record) -> int:

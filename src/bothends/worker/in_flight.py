@@ -98,6 +98,8 @@ class InFlight:
         """Whether partitions must be paused or resumed, or a queue has room again."""
         self.must_rejoin = False
         """Whether the worker must join its group anew, and read from the stored positions."""
+        self.leaves_work_to_others = False
+        """Whether all slots are in long runs while another worker is free. ``LoadReporter`` sets it."""
         self.slot_count = threads
         self.counts = OutcomeCounts()
         self._acknowledged_first = acknowledged_first
@@ -369,6 +371,19 @@ class InFlight:
         has_backlog = computes and concurrency.estimate_s(self._dispatcher.waiting) > _BACKLOG_S
         return now_s + (_SLOW_CHECK_IN_BACKLOG_S if has_backlog else _SLOW_CHECK_S)
 
+    def has_free_slot(self) -> bool:
+        """May be called without the lock."""
+        return bool(self._vacant_slots)
+
+    def latest_begin_s(self) -> float:
+        """Returns since when all slots have been in their present runs. Infinity if one is in none."""
+        works = self.unsettled_work()
+        is_full = not self._vacant_slots and all(work.begun for work in works)
+        return max(work.began_s for work in works) if is_full else math.inf
+
+    def has_ready_work(self) -> bool:
+        return self._dispatcher.has_ready()
+
     def stop(self) -> None:
         """Hands out no more work. Records that no thread has begun are left to the other members of the group."""
         self.phase = max(self.phase, Phase.STOPPING)
@@ -617,6 +632,7 @@ class InFlight:
     def set_claims_of_others(self, names: Set[Name]) -> None:
         """Notes which messages other workers are running now. Records that were held back for any other message go on."""
         self._dispatcher.claim_elsewhere(names)
+        self._fetched.claimed = len(names)
         self._note_waiting_work()
 
     def waits_for_other_workers(self) -> bool:
@@ -634,7 +650,7 @@ class InFlight:
     def count_keys_to_lease(self) -> int:
         """Returns how many more keys may be leased now."""
         closed = self.phase is not Phase.RUNNING or self._stuck_reason is not None or "operator" in self._pauses
-        return 0 if closed else max(_LEASES_MAX, self.slot_count) - len(self._leases)
+        return 0 if closed or self.leaves_work_to_others else max(_LEASES_MAX, self.slot_count) - len(self._leases)
 
     def take_in_key(self, lease: Lease) -> None:
         """Queues a leased key whose retry is due."""

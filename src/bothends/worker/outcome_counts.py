@@ -25,8 +25,15 @@ class OutcomeCounts:
         self._processed: int | None = None
         self._numbers = {"handled": 0, "copies": 0, "redelivered": 0}
         self._types: dict[Seen, set[str]] = {}
-        self._first_new_message_in: dict[Partition, int] = {}
-        """The assignment in which a partition last had a message that was not a duplicate."""
+        self._first_new_message_in: dict[Partition, tuple[int, int]] = {}
+        """The assignment in which a partition last had a message that was not a duplicate, and the offset of the first."""
+        self._moved_for_long_runs: set[Partition] = set()
+
+    def note_assigned(self, partitions: Sequence[Partition], *, for_long_runs: bool) -> None:
+        """A partition that moves because a worker is busy is read again from the long run's message on. That is no sign of
+        trouble, so its redeliveries are not counted."""
+        self._moved_for_long_runs.difference_update(partitions)
+        self._moved_for_long_runs.update(partitions if for_long_runs else ())
 
     def add(self, counts: Mapping[str, int]) -> None:
         processed = counts.get(_PROCESSED, 0)
@@ -35,13 +42,17 @@ class OutcomeCounts:
 
     def add_duplicates(self, items: Sequence[Item], duplicates: Sequence[bool]) -> None:
         """Counts duplicates by their cause. Right after an assignment a duplicate is a redelivery, since its position was
-        not stored. Once the partition has had a new message, a duplicate is a second copy in the topic."""
+        not stored. So is one that was held back while later messages ran. Behind a new message, a duplicate is a second copy
+        in the topic."""
         for item, duplicate in zip(items, duplicates, strict=True):
-            if not duplicate:
-                self._first_new_message_in[item.partition] = item.assignment
-            else:
-                had_new_message = self._first_new_message_in.get(item.partition) == item.assignment
-                self._numbers["copies" if had_new_message else "redelivered"] += 1
+            first = self._first_new_message_in.get(item.partition)
+            had_new_message = first is not None and first[0] == item.assignment and first[1] <= item.record.origin.offset
+            if had_new_message:
+                self._numbers["copies"] += duplicate
+            elif not duplicate:
+                self._first_new_message_in[item.partition] = item.assignment, item.record.origin.offset
+            elif item.partition not in self._moved_for_long_runs:
+                self._numbers["redelivered"] += 1
 
     def add_types(self, deliveries: Sequence[Delivery]) -> None:
         """Notes which types of events have come. Any producer may have written them, so they are cut and made printable."""

@@ -53,6 +53,7 @@ from bothends.worker.hooks import MakeUpgrade
 from bothends.worker.host import Host
 from bothends.worker.in_flight import InFlight, Phase
 from bothends.worker.in_flight_lock import InFlightLock
+from bothends.worker.load_reporter import LoadReporter
 from bothends.worker.maintenance import Maintenance
 from bothends.worker.queue_prefetch import SOON_S
 from bothends.worker.registration import Registration, check_configuration, claim_group, register
@@ -174,6 +175,7 @@ class Worker:
         slot_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         self._in_flight = _make_in_flight(consumer, broker, slot_count, transaction_s, reads_queues)
         self.in_flight_lock = InFlightLock(self._in_flight, self.host.lock)
+        self._load_reporter = LoadReporter(self._in_flight, self.in_flight_lock, self.host)
         self._has_key_function = consumer.format is not None and consumer.format.key is not None
         self._stop = threading.Event()
         self._subscription: Subscription | None = None
@@ -374,6 +376,8 @@ class Worker:
                 at_most_once=consumer.at_most_once,
                 database=database,
             )
+        if isinstance(self._subscription, LogSubscription) and self.store.dialect.has_server and not self.needs_partitions():
+            self._load_reporter.report_to(self._subscription.seat)
         self.on_wake = self._subscription.wake if isinstance(self._subscription, QueueSubscription) else None
         self._note_topic_ids()
 
@@ -447,7 +451,7 @@ class Worker:
 
     def may_stay_with_reader(self) -> bool:
         subscription = cast(LogSubscription | None, self._subscription)
-        has_trouble = self._in_flight.must_rejoin or self._slots.error or self._maintenance.error
+        has_trouble = self._in_flight.must_rejoin or self._slots.error or self._maintenance.error or self._load_reporter.error
         return self._count_loop_and_continue() and not has_trouble and (subscription is None or bool(subscription.poller()))
 
     def _wake_poller(self) -> None:
@@ -491,7 +495,7 @@ class Worker:
         return None if key is None else (record.origin.topic, queue_key(key))
 
     def _raise_error_of_other_threads(self) -> None:
-        if (error := self.error or self._slots.error or self._maintenance.error) is not None:
+        if (error := self.error or self._slots.error or self._maintenance.error or self._load_reporter.error) is not None:
             raise error
 
     def _rejoin_after_error(self, error: PublishError) -> None:
@@ -524,13 +528,14 @@ class Worker:
             outages.back(self.broker.url, self.group)
         with self.in_flight_lock as in_flight:
             in_flight.assign(partitions)
+            in_flight.counts.note_assigned(partitions, for_long_runs=self._load_reporter.is_any_worker_busy())
         self.prepare_poll()  # at once, or this very poll would bring records to a paused consumer
         self._note_topic_ids()
         self._shared.wake_maintenance()
 
     def _on_partitions_revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
         gone = set(partitions)
-        until_s = time.monotonic() + REVOKE_S
+        until_s = time.monotonic() + (0.0 if self._in_flight.leaves_work_to_others else REVOKE_S)
         with self.in_flight_lock as in_flight:
             in_flight.drop_waiting_records(gone)
         if not lost and self._subscription is not None:
@@ -576,6 +581,7 @@ class Worker:
         """Ends this worker, whatever fails meanwhile: its host may go on, and would report it as alive."""
         with ExitStack() as at_last:
             at_last.callback(self.host.remove_worker, self._maintenance)
+            at_last.callback(self._load_reporter.report_to, None)
             at_last.callback(self._leave_group)
             at_last.callback(self._abort_running_handlers, stop_timeout_s)
             self._wait_for_running_handlers(stop_timeout_s)

@@ -23,7 +23,7 @@ from bothends.core.thread_context import empty_context
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
 from bothends.stores.faults import StoreFault, fault_within, is_refusal
-from bothends.stores.groups import GroupRows, LogPosition, TopicLog
+from bothends.stores.groups import GroupRows, Load, LogPosition, TopicLog
 from bothends.stores.steps import Steps
 from bothends.telemetry import outages
 
@@ -165,7 +165,7 @@ class _Heartbeats:
         return {
             seat
             for seat in seats
-            if seat.logs is not None and (seat.firsts or (seat.decided_from or ())[1:] != (seat.logs, failovers))
+            if seat.logs is not None and (seat.firsts or (seat.decided_from or ())[1:] != (seat.logs, failovers, seat.load))
         }
 
     def round(self, seats: Sequence[Seat]) -> None:
@@ -203,13 +203,13 @@ class _Heartbeats:
     # For all members at once
 
     def _renew(self, seats: Sequence[Seat]) -> None:
-        began, members = time.monotonic(), [seat.member for seat in seats]
+        began = time.monotonic()
         renewal = self._run(
-            self._rows.renew({one.group for one in members}, [one.token for one in members], lease_s=groups.LEASE_S)
+            self._rows.renew({seat.member.group for seat in seats}, [seat.token for seat in seats], lease_s=groups.LEASE_S)
         )
         self._connection.heard_from(renewal.server)
         for seat in seats:
-            if seat.decided_from == (renewal.digests.get(seat.member.token), seat.logs, self._connection.failovers):
+            if seat.decided_from == (renewal.digests.get(seat.token), seat.logs, self._connection.failovers, seat.load):
                 seat.answered_at = began
                 outages.back(self._url, f"{seat.member.group} groups")
             else:
@@ -246,7 +246,7 @@ class _Heartbeats:
         if to_give_up:
             self._give_up(seat, to_give_up)
         if leaving:
-            self._run(self._rows.leave(member.group, member.token))
+            self._run(self._rows.leave(member.group, seat.token))
             seat.end(None)
         elif (logs := seat.logs) is not None and self._undecided(seats):
             self._decide(seat, logs)
@@ -261,16 +261,20 @@ class _Heartbeats:
 
     def _decide(self, seat: Seat, logs: list[TopicLog]) -> None:
         """Renews the member's lease, and takes the partitions that are due to it."""
-        member, rows, began, firsts = seat.member, self._rows, time.monotonic(), seat.firsts
+        member, rows, began, firsts, load = seat.member, self._rows, time.monotonic(), seat.firsts, seat.load
         if not seat.joined:
             self._run(rows.join(member.group, member.name, member.token, member.topics))
             seat.joined = True
         for log, offsets in firsts.items():
             self._run(rows.begin(member.group, log.topic, log.log, offsets))
         failovers, shift = self._connection.failovers, self._shift(seat)  # first, so that they are never newer than the answer
-        share = self._run(rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S))
+        share = self._run(
+            rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S, load=load)
+        )
         if share is None:
             raise fenced(member)
+        seat.token = load.token(member.token)
+        seat.others_are_free, seat.any_is_busy = share.others_are_free, share.digest.busy > 0
         if failovers != self._connection.failovers:  # with the old shift, the answer would confirm claims that are void
             return
         # A group that is new to a topic begins as its member declares, else at the first record.
@@ -281,7 +285,9 @@ class _Heartbeats:
         seat.log_of |= {topic: log for topic, log, _ in logs}
         seat.answered(assignment_of(member, logs, share, shift), began)
         with self._to_look:
-            seat.decided_from, seat.firsts, seat.to_begin = (share.digest, logs, failovers), {}, to_begin
+            seat.decided_from, seat.firsts, seat.to_begin = (share.digest, logs, failovers, load), {}, to_begin
+            if seat.load is load is Load.BLOCKED and share.others_are_free and not share.mine:
+                seat.load = Load.ASIDE
             if to_begin:
                 self._to_look.notify()
         if firsts.keys() & to_begin.keys():  # the broker has named too few offsets

@@ -18,7 +18,7 @@ from bothends.brokers.log import groups
 from bothends.brokers.log.log import Assignment, Claim, Member, Records
 from bothends.brokers.time_limit import time_left
 from bothends.errors import StoreUnavailable
-from bothends.stores.groups import Digest, TopicLog
+from bothends.stores.groups import Digest, Load, TopicLog
 
 __all__ = ["Seat"]
 
@@ -55,6 +55,7 @@ class Seat:
         self.to_store: dict[Partition, Claim] = {}
         self.to_give_up: set[Partition] = set()
         self.leaving = False
+        self.load = Load.FREE
 
         # What the broker has said
         self.logs: list[TopicLog] | None = None
@@ -67,19 +68,23 @@ class Seat:
 
         # What the database has said
         self.joined = False
+        self.token = ""
+        """The token in its row, which depends on its load."""
+        self.others_are_free = self.any_is_busy = False
         self.log_of: dict[str, str] = {}
         """The id that each topic had when the member last got partitions of it."""
         self.answer = Assignment({}, [], wanting=True, absent=())
         self.answered_at: float | None = None
-        self.decided_from: tuple[Digest, list[TopicLog], int] | None = None
-        """The group's digest, the topics and the number of failovers behind ``answer``. None: it must be decided again."""
+        self.decided_from: tuple[Digest, list[TopicLog], int, Load] | None = None
+        """The group's digest, the topics, the number of failovers and the load behind ``answer``. None: it must be decided
+        again."""
         self.failing_since: float | None = None
         self.again_at = -math.inf
         self._stored: set[Partition] = set()
         self._all_stored = False
 
     def join(self, member: Member) -> None:
-        self.member, self._added = member, True
+        self.member, self.token, self._added = member, member.token, True
         self._keeper.add(self)
 
     def beat(self, member: Member, known: Container[str]) -> Assignment:
@@ -120,6 +125,13 @@ class Seat:
             self.to_give_up = self.to_give_up.union(partitions)
             self.answer = self._without_given_up(self.answer)
             self._changed.notify_all()
+
+    def report_load(self, load: Load) -> None:
+        """Any thread may call this. A member that has stepped aside stays there for as long as it is blocked."""
+        with self._changed:
+            if load is not self.load and (load, self.load) != (Load.BLOCKED, Load.ASIDE):
+                self.load = load
+                self._changed.notify_all()
 
     def leave(self, member: Member) -> None:
         if not self._added:

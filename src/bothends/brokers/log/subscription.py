@@ -128,6 +128,11 @@ class LogSubscription(OffsetSubscription):
         self.served_in = 0
         """The poller's latest turn that has given this member records."""
 
+    @property
+    def seat(self) -> Seat | None:
+        """Its membership, if the group is in the consumer's database."""
+        return self._seat
+
     def poll(self, max_records: int, timeout_s: float) -> list[Record]:
         if self._closed:
             raise RuntimeError("this subscription is closed")

@@ -1,0 +1,80 @@
+"""Tells the consumer group when all slots of a worker are in long runs, so that its waiting messages go to a free worker.
+
+    FREE ── all slots are in long runs ──▶ BUSY ── a message waits ──▶ BLOCKED ── another member is free ──▶ ASIDE
+      ▲                                    │  ▲                           │                                    │
+      └──── a slot has nothing to do ──────┘  └──────── a run ends ───────┴────────────────────────────────────┘
+
+A worker stays busy until it has been without work although it had its share of the partitions. So under a backlog, where no
+worker runs out of work, no partition moves. The runs go on without their partitions, and ``claims.py`` protects them.
+"""
+
+from __future__ import annotations
+
+import time
+
+from bothends.brokers.log.seat import Seat
+from bothends.stores.groups import Load
+from bothends.worker.host import Host
+from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.in_flight_lock import InFlightLock
+
+__all__ = ["LoadReporter"]
+
+_LONG_RUN_S = 2.0
+"""Seconds from which a run is long. Handing over takes about a second, so waiting for a shorter run is as good."""
+_RECORDS_ARRIVE_S = 1.0
+"""Seconds within which the waiting records of a new partition have arrived."""
+_CHECK_EVERY_S = 0.2
+
+
+class LoadReporter:
+    """Checks on the clock thread, so that a delivery costs nothing more. ``Slots`` keeps it ticking while work runs."""
+
+    def __init__(self, in_flight: InFlight, lock: InFlightLock, host: Host) -> None:
+        self.error: Exception | None = None
+        """Why the worker must end. The clock thread goes on for other workers."""
+        self._in_flight = in_flight
+        self._lock = lock
+        self._host = host
+        self._seat: Seat | None = None
+        self._load = Load.FREE
+        self._busy_until_s = 0.0
+
+    def report_to(self, seat: Seat | None) -> None:
+        """Must be called whenever the worker has joined its group. None ends the reports."""
+        with self._host.lock:
+            if self._seat is not None:
+                self._host.clock_thread.remove(self._check)
+            if seat is not None:
+                self._host.clock_thread.add(self._check, self._host.clock)
+            self._seat = seat
+
+    def is_any_worker_busy(self) -> bool:
+        return self._seat is not None and self._seat.any_is_busy
+
+    def _check(self) -> None:
+        if (seat := self._seat) is None or (self._load is Load.FREE and self._in_flight.has_free_slot()):
+            return
+        try:
+            self._report(seat)
+        except Exception as error:
+            self.error = self.error or error
+
+    def _report(self, seat: Seat) -> None:
+        now_s = time.monotonic()
+        with self._lock as in_flight:
+            if in_flight.phase is not Phase.RUNNING:  # it hands over by itself, and must take no partitions again
+                return
+            has_long_runs = now_s - in_flight.latest_begin_s() >= _LONG_RUN_S and not in_flight.needs_partitions()
+            in_flight.leaves_work_to_others = has_long_runs and seat.others_are_free
+            if in_flight.leaves_work_to_others:
+                in_flight.drop_waiting_keys()
+            if has_long_runs or seat.answer.wanting:
+                self._busy_until_s = now_s + _RECORDS_ARRIVE_S
+            if has_long_runs:
+                self._load = Load.BLOCKED if self._load is Load.BLOCKED or in_flight.has_ready_work() else Load.BUSY
+            elif self._load is not Load.FREE:
+                is_free = now_s >= self._busy_until_s and in_flight.has_free_slot() and not in_flight.has_ready_work()
+                self._load = Load.FREE if is_free else Load.BUSY
+            self._host.clock_thread.check_by(now_s + _CHECK_EVERY_S)
+        seat.report_load(self._load)
