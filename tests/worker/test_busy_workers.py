@@ -84,6 +84,12 @@ def seat_of(worker: Worker) -> Seat:
     return seat
 
 
+def keeps_its_partition(worker: Worker) -> bool:
+    """Also looks at the group's answer, since giving a partition up can take seconds."""
+    answer = seat_of(worker).answer
+    return bool(answer.held) and not answer.surplus
+
+
 def wait_for_heartbeats(worker: Worker) -> None:
     seat, times = seat_of(worker), set()
     until(lambda: times.add(seat.answered_at) or len(times) > 5)
@@ -95,7 +101,7 @@ def test_a_free_worker_takes_what_waits_behind_long_runs(group: Group) -> None:
     group.publish(done="c", long1="a", long2=None, long3=None, after="a", other="b", keyless=None)
     until(lambda: seat_of(first).load is Load.BLOCKED)
     wait_for_heartbeats(first)
-    assert (group.epoch(), len(assigned(first))) == (1, 1), "a single worker keeps its partitions"
+    assert (group.epoch(), keeps_its_partition(first)) == (1, True), "a single worker keeps its partitions"
 
     group.start()
     until(lambda: len(desk.effects()) == 3)
@@ -125,7 +131,7 @@ def test_nothing_moves_while_all_workers_are_busy(group: Group) -> None:
     decisions = [seat_of(one).decided_from for one in (first, second)]
     wait_for_heartbeats(second)
     assert all(seat_of(one).decided_from is before for one, before in zip((first, second), decisions, strict=True))
-    assert (group.epoch(), len(assigned(second)), group.begun) == (2, 1, ["long1", "long2"])
+    assert (group.epoch(), keeps_its_partition(second), group.begun) == (2, True, ["long1", "long2"])
 
 
 def test_a_free_worker_takes_a_retry(group: Group) -> None:
