@@ -47,6 +47,9 @@ def free_begins():
 
 @task
 def free_late(within):
+    # It goes on after its timeout, as on a Python without ctypes, and is waited for however slow the test is.
+    sys.modules["bothends.system.interrupts"]._request = None
+    sys.modules["bothends.worker.late_threads"]._GRACE_S = float("inf")
     try:
         with transaction.atomic() if within else open(__file__):
             if within:
@@ -158,10 +161,11 @@ def test_a_task_that_has_timed_out_can_neither_write_nor_commit_and_a_coroutine_
         """{'tasks': {'shop.*': {'timeout_s': 0.5, 'retry': Retry(attempts=1)}, 'shop.tasks.free_late': {'atomic': False}}}"""
     )
     start(project, options, "free_late.enqueue(True), free_late.enqueue(False), hangs.enqueue()")
+    project.until(lambda: project.log().count("handler_abandoned") == 3)
+    (project.folder / "too late").touch()
     project.until(lambda: len(dead(project)) == 3)
     assert {reason for reason, _ in dead(project)} == {"handler_timeout"}
     assert all("timeout_s=0.5" in error for _, error in dead(project))
-    (project.folder / "too late").touch()
     project.until(lambda: all((project.folder / name).exists() for name in ("refused True", "refused False", "cancelled")))
     assert effects(project) == []
 

@@ -65,11 +65,15 @@ class Workers(Several):
 
     def start_one(self) -> Process:
         def main(process: Process) -> None:
-            def leave(code: int) -> None:
+            def leave() -> None:
                 process.gone = True
                 for connection in process.connections:
                     connection.drop()
                 raise Dead
+
+            def retire() -> bool:
+                process.stopping.set()
+                return True
 
             # Here time passes in the midst of handlers: with a limit for transactions each message would have its own.
             worker = Worker(
@@ -79,11 +83,11 @@ class Workers(Several):
                 member=process.name,
                 lease_s=LEASE_S,
                 isolation=SuspectIsolation(),
-                exit=leave,
+                retire_process=retire,
                 transaction_s=math.inf,
             )
             worker.run(process.stopping, process.stopping.__class__())
-            leave(0)  # handlers that hang do not keep a process
+            leave()  # handlers that hang do not keep a process
 
         return self.simulation.start("worker", main)
 

@@ -5,6 +5,7 @@ process answers each line of its input with ``service.problems()``, and stops at
 """
 
 import asyncio
+import contextlib
 import json
 import os
 import signal
@@ -75,6 +76,10 @@ def act(task: Task) -> None:
     """Does the part of a task that needs no database."""
     note("began", task.id)
     if task.does.startswith("wait"):
+        wait_at_gate(task.id)
+    elif task.does == "ignore the interrupt":
+        with contextlib.suppress(BaseException):
+            wait_at_gate(task.id)
         wait_at_gate(task.id)
     elif task.does == "freeze":
         signal.raise_signal(signal.SIGSTOP)  # stops this very thread at once; after os.kill it may run on for a while

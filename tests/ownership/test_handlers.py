@@ -19,7 +19,7 @@ def test_four_stuck_handlers_do_not_end_the_applications_process(site: Site) -> 
     application = site.start("sync", timeout_s=1.0, attempts=100)
     stuck = [f"stuck-{number}" for number in range(4)]
     for id in stuck:
-        site.send("sync", "wait", id)
+        site.send("sync", "ignore the interrupt", id)
     [problem] = site.until(application.problems)
     assert "shop.sync" in problem
     assert "stuck" in problem

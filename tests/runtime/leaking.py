@@ -1,9 +1,11 @@
-"""The application of ``computing.py``, with more consumers: one leaks, one has no inbox, and one leaves a thread behind."""
+"""The application of ``computing.py``, with consumers that leak, have no inbox, hang, or leave a thread behind."""
 
 import os
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from bothends import Retry
 from tests.runtime.computing import EFFECT, Task, begin, must_wait, service
 
 LEAK_MB = 200
@@ -29,3 +31,9 @@ def single(task: Task, ctx: Any) -> None:
 @service.consumer("bare", topic="bare", inbox=False, timeout_s=3600).handle(Task)
 def bare(task: Task, ctx: Any) -> None:
     run("bare", task, ctx)
+
+
+@service.consumer("hanging", topic="hanging", timeout_s=0.5, retry=Retry(attempts=2, first_s=0)).handle(Task, effects=True)
+def hanging(task: Task, ctx: Any) -> None:
+    begin("hanging", task, ctx)
+    ThreadPoolExecutor().submit(threading.Event().wait).result()

@@ -53,7 +53,7 @@ def runs_by_process(shop: Shop) -> list[int]:
 
 
 def test_the_lowest_limits_of_the_services_count_and_none_is_the_default() -> None:
-    assert Limits.of([Settings(), Settings()]) is None
+    assert Limits.of([Settings(), Settings()]) == Limits()
     assert Limits.of([Settings(replace_after_runs=9), Settings(replace_after_runs=7), Settings()]) == (7, math.inf)
     assert Limits.of([Settings(replace_at_mb=500), Settings(replace_after_runs=7)]) == (7, 500)
 
@@ -108,6 +108,19 @@ def test_long_runs_finish_beside_the_successor_which_waits_for_its_own_turn(shop
     messages = [*slow, ("plain", "quick"), *quick]
     assert shop.effects(len(messages)) == sorted((*message, 1) for message in messages)
     assert (shop.runs(), shop.said(*CRASHES)) == (Counter(messages), [])
+
+
+def test_a_hung_call_retires_its_process_and_is_retried_when_that_has_ended(shop: Shop) -> None:
+    running = start(shop, "plain,hanging", lease_s=2)
+    old = shop.begin(("plain", "waits"), ("hanging", "quick"))
+    running.ready(3)
+    is_renewed = "select 1 from bothends.blocked_keys where lease_until > next_at + interval '4 s'"
+    shop.until(lambda: shop.sql(is_renewed) or shop.runs()["hanging", "quick"] > 1)
+    assert (shop.runs()["hanging", "quick"], exists(old)) == (1, True)
+    (shop.folder / "held").touch()
+    assert shop.until(lambda: shop.sql("select reason, attempts from bothends.dead_letters")) == [("handler_timeout", 2)]
+    assert (shop.effects(1), shop.runs()) == ([("plain", "waits", 1)], {("plain", "waits"): 1, ("hanging", "quick"): 2})
+    assert {line["event"] for line in shop.said(*CRASHES)} == {"handler_abandoned"}
 
 
 def test_on_sqlite_each_message_of_a_backlog_runs_once_and_in_order(project: Project) -> None:

@@ -26,6 +26,13 @@ from tests.worker.working import join, publish, return_when_abandoned, session_i
 ONCE = {"retry": Retry(attempts=1), "timeout_s": HANG_S, "concurrency": 1}
 
 
+@pytest.fixture(autouse=True)
+def _without_interrupts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Handlers go on after their timeout, as on a Python without ctypes, and nobody waits for them."""
+    monkeypatch.setattr("bothends.system.interrupts._request", None)
+    monkeypatch.setattr("bothends.worker.late_threads._GRACE_S", 0.0)
+
+
 @pytest.fixture
 def broker(desk: Desk) -> Iterator[MemoryBroker]:
     """Has one message."""

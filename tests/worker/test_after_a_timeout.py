@@ -89,7 +89,7 @@ def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connec
                 assert until(lambda: desk.rows("reason", "dead_letters")) == [("handler_timeout",)]
             finally:
                 may_return.set()
-                until(lambda: not worker._slots._abandoned)
+                until(lambda: not worker._slots.late_threads.by_slot)
 
 
 def test_a_start_marker_that_a_stop_during_an_outage_leaves_makes_no_suspect(desk: Desk, monkeypatch) -> None:

@@ -17,7 +17,7 @@ from bothends.stores.postgresql.pipeline import Pipeline
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_pipeline import BAD, DIVIDE, IDS, SLEEP, declare, deliver, fails
-from tests.worker.working import lag, publish, working
+from tests.worker.working import Retirement, lag, publish, working
 
 
 @pytest.fixture
@@ -111,16 +111,16 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         if reads and event.order == IDS[-1]:
             ctx.connection.execute("select count(*) from log")
 
-    monkeypatch.setattr("bothends.worker.slots.ABANDONED_MAX", 1)
-    exits: list[int] = []
+    monkeypatch.setattr("bothends.worker.late_threads.ABANDONED_MAX", 1)
+    retirement = Retirement()
     declare(pg, handler, timeout_s=1, concurrency=1)
     with contextlib.closing(open_broker(f"memory://{pg.service.name}")) as broker:
         broker.create_topic(TOPIC, 1)
         publish(broker, pg, [(id, id) for id in IDS])
-        with working(pg, broker, transaction_s=1000, exit=exits.append) as worker:
+        with working(pg, broker, transaction_s=1000, retire_process=retirement) as worker:
             until(lambda: pg.effects() == IDS)
-            assert exits == []
-            until(lambda: not worker._slots._abandoned)
+            assert not retirement.is_asked
+            until(lambda: not worker._slots.late_threads.by_slot)
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:

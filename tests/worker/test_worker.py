@@ -18,12 +18,12 @@ from bothends.errors import PositionLost
 from bothends.worker import Worker
 from bothends.worker.events import Failed
 from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.slots import ABANDONED_MAX, EXIT_STUCK
+from bothends.worker.late_threads import ABANDONED_MAX
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.looking import assigned, look, paused, unacknowledged
 from tests.worker.simulated import Stage
-from tests.worker.working import Run, fast_time, join, lag, publish, real_time, set_back, working
+from tests.worker.working import Retirement, Run, fast_time, join, lag, publish, real_time, set_back, working
 
 pytestmark = fast_time
 
@@ -116,7 +116,7 @@ def test_coroutine_handlers_run_on_the_one_loop(desk: Desk, broker: Broker) -> N
 @real_time
 def test_a_sync_handler_that_is_stuck_is_abandoned_and_the_others_go_on(desk: Desk, broker: Broker) -> None:
     release = threading.Event()
-    exits: list[int] = []
+    retirement = Retirement()
 
     def handler(event: Placed, ctx: Any) -> None:
         if event.order == "stuck" and ctx.attempt == 1:
@@ -126,18 +126,18 @@ def test_a_sync_handler_that_is_stuck_is_abandoned_and_the_others_go_on(desk: De
 
     desk.declare(handler, timeout_s=0.3, concurrency=1, retry=Retry(attempts=3, first_s=0.05))
     publish(broker, desk, [("1", "a"), ("2", "stuck"), ("3", "b"), ("4", "stuck")])
-    with working(desk, broker, exit=exits.append):
+    with working(desk, broker, retire_process=retirement):
         until(lambda: len(desk.effects()) == 4)
         release.set()
         until(lambda: lag(desk, broker) == 0)
     assert sorted(desk.effects()) == ["1", "2", "3", "4"]
     assert dict(desk.attempts())["2"] == 2
-    assert exits == []
+    assert not retirement.is_asked
 
 
 @real_time
 def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk: Desk, broker: Broker) -> None:
-    exits: list[int] = []
+    retirement = Retirement()
     told: list[object] = []
 
     def handler(event: Placed, ctx: Any) -> None:
@@ -145,47 +145,45 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
 
     desk.declare(handler, timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
     publish(broker, desk, [(str(n), "k") for n in range(ABANDONED_MAX + 1)])
-    with working(desk, broker, exit=exits.append, observe=told.append) as worker:
+    with working(desk, broker, retire_process=retirement, observe=told.append) as worker:
         until(lambda: lag(desk, broker) == 0)
-        assert exits == []
-        until(lambda: not worker._slots._abandoned)
+        assert not retirement.is_asked
+        until(lambda: not worker._slots.late_threads.by_slot)
     assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
 
 
 @real_time
-def test_with_four_stuck_handlers_the_process_ends(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.slots._ENDS_WITHIN_S", 0.1)
+def test_with_four_stuck_handlers_the_process_retires(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bothends.worker.late_threads._GRACE_S", 0.1)
     release = threading.Event()
-    exits: list[int] = []
+    retirement = Retirement()
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
     publish(broker, desk, [(str(n), f"k{n}") for n in range(ABANDONED_MAX)])
-    with working(desk, broker, exit=exits.append):
-        until(lambda: bool(exits))
+    with working(desk, broker, retire_process=retirement):
+        until(lambda: retirement.is_asked)
     release.set()
-    assert exits == [EXIT_STUCK]
     assert {reason for (reason,) in desk.rows("reason", "dead_letters")} == {"handler_timeout"}
 
 
 @real_time
-def test_many_timeouts_in_a_row_end_the_process_before_their_threads_count_as_stuck(
+def test_many_timeouts_in_a_row_retire_the_process_before_their_threads_count_as_stuck(
     desk: Desk,
     broker: Broker,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("bothends.worker.slots._ENDS_WITHIN_S", 1000.0)
-    monkeypatch.setattr("bothends.worker.slots._ENDING_MAX", 2)
+    monkeypatch.setattr("bothends.worker.late_threads._GRACE_S", 1000.0)
+    monkeypatch.setattr("bothends.worker.late_threads._ENDING_MAX", 2)
     release = threading.Event()
-    exits: list[int] = []
+    retirement = Retirement()
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
     publish(broker, desk, [(str(n), f"k{n}") for n in range(3)])
-    with working(desk, broker, exit=exits.append):
-        until(lambda: bool(exits))
+    with working(desk, broker, retire_process=retirement):
+        until(lambda: retirement.is_asked)
     release.set()
-    assert exits == [EXIT_STUCK]
 
 
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_without_an_exit_stuck_handlers_stop_the_intake_until_they_end(desk: Desk, broker: Broker) -> None:
+def test_without_a_supervisor_stuck_handlers_stop_the_intake_until_they_end(desk: Desk, broker: Broker) -> None:
     release = threading.Event()
 
     def handler(event: Placed, ctx: Any) -> None:
@@ -449,7 +447,7 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     with working(desk, broker, observe=told.append, transaction_s=60) as worker:
         until(lambda: len(desk.effects()) == 4)
         until(lambda: lag(desk, broker) == 0)
-        assert len(worker._slots._abandoned) == stuck
+        assert len(worker._slots.late_threads.by_slot) == stuck
         release.set()
     assert calls == [1, 3, 1, 1, 1]
     assert desk.attempts() == [("0", 1), ("1", 1), ("2", 1), ("3", 1)]

@@ -63,6 +63,16 @@ def return_when_abandoned(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     return may_return
 
 
+class Retirement:
+    """Stands for a supervised process that may retire. It is a worker's ``retire_process``."""
+
+    is_asked = False
+
+    def __call__(self) -> bool:
+        self.is_asked = True
+        return True
+
+
 def move_loop_clock(seconds: float) -> None:
     """The running event loop's timeouts come so much nearer."""
     loop = asyncio.get_running_loop()

@@ -26,6 +26,7 @@ __all__ = [
     "SHARED_CONSUMER_REMEDY",
     "TRACEBACK_MAX",
     "Failure",
+    "HandlerStuck",
     "HandlerTimeout",
     "OutcomeUnknown",
     "SwallowedError",
@@ -65,6 +66,15 @@ class OutcomeUnknown(Permanent):
 
 class HandlerTimeout(Exception):
     """A run took longer than ``timeout_s``, or its transaction was silent for longer than the lease."""
+
+
+class HandlerStuck(HandlerTimeout):
+    """A run without a transaction has timed out, and goes on. Its retry must wait for at least ``delay_s``; with None there
+    must be no retry."""
+
+    def __init__(self, message: str, delay_s: float | None) -> None:
+        super().__init__(message)
+        self.delay_s = delay_s
 
 
 class SwallowedError(Exception):
@@ -110,6 +120,8 @@ def judge(
     delay_s = retry.delay_s(failures, jitter)
     if isinstance(decisive, RetryAfter):
         delay_s = bounded_delay_s(attribute_of(decisive, "seconds", delay_s))
+    elif isinstance(decisive, HandlerStuck):
+        delay_s = max(delay_s, decisive.delay_s or 0.0)
     text = describe_error(decisive, hide)
     about = None if about is None else {"class": plain(class_path(error))[:ERROR_MAX], **about}
     return Failure(
@@ -169,7 +181,7 @@ def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
     if isinstance(error, HandlerEndedTransaction):
         return "transaction_ended", True
     if isinstance(error, HandlerTimeout):
-        return "handler_timeout", False
+        return "handler_timeout", isinstance(error, HandlerStuck) and error.delay_s is None
     if isinstance(error, SwallowedError):
         return "swallowed_error", False
     if isinstance(error, Transient):

@@ -58,8 +58,8 @@ _TOPICS_MAX = 10_000
 
 class Assembly:
     """Makes the relays and workers of one process. The running event loop also runs the coroutines of asynchronous handlers and
-    lifespans. ``changed`` is set when a relay or worker is ready or has ended. ``exit`` ends the process when too many handlers
-    are stuck; it must be None unless a supervisor starts a new one. So must ``replacement``."""
+    lifespans. ``changed`` is set when a relay or worker is ready or has ended. ``replacement`` must be None unless a supervisor
+    starts a new process."""
 
     def __init__(
         self,
@@ -67,14 +67,12 @@ class Assembly:
         changed: asyncio.Event,
         meter: Meter | None = None,
         probes: Probes | None = None,
-        exit: Callable[[int], object] | None = None,
         replacement: Replacement | None = None,
     ) -> None:
         self._replacement = replacement
         self._purging: dict[str, Purger] = {}
         self._meter = meter
         self._probes = probes
-        self._exit = exit
         self._app, self._loop, self._changed = app, asyncio.get_running_loop(), changed
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
@@ -303,7 +301,7 @@ class Assembly:
             resources=resources,
             observe=self._observe,
             by_message=by_message,
-            exit=self._exit,
+            retire_process=None if self._replacement is None else self._replacement.retire_for_stuck_thread,
             registry_url=settings.registry_url,
             adopt=bool(task.get("adopt")),
             room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),

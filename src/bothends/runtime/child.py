@@ -122,8 +122,7 @@ def _replacement(app: App, task: Mapping[str, Any], link: Link) -> Replacement |
     if task["role"] == "relay" or not task.get("replaces"):  # a parent that was started before an upgrade replaces none
         return None
     consumers = app.consumers(task.get("service"), task.get("consumers") or ())
-    limits = Limits.of(app.settings[consumer.service.name] for consumer in consumers)
-    return None if limits is None else Replacement(limits, link)
+    return Replacement(Limits.of(app.settings[consumer.service.name] for consumer in consumers), link)
 
 
 async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bool]]) -> int:
@@ -142,7 +141,7 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
     settle_memory()
     meter, probes = (Meter(), Probes(task["stuck_s"])) if task.get("metrics") else (None, None)
     replacement = _replacement(app, task, link)
-    assembly = Assembly(app, changed, meter, probes, exit=_exit, replacement=replacement)
+    assembly = Assembly(app, changed, meter, probes, replacement=replacement)
     async with assembly.threads(task) as threads:
         link.leases_in(_leased(app, task))
         if task.get("metrics"):
@@ -173,6 +172,8 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
         return EXIT_WRONG_USE
     if error is not None or not drained:
         _exit_with_threads(EXIT_BROKEN if error is not None else 0)
+    if replacement is not None and replacement.has_stuck_thread:
+        _exit(0)  # Python would wait for an executor in which the handler hangs
     return 0
 
 

@@ -1,4 +1,4 @@
-"""Lets a worker process make way for a fresh one, after ``replace_after_runs`` or at ``replace_at_mb``.
+"""Lets a worker process make way for a fresh one, after ``replace_after_runs``, at ``replace_at_mb``, or with a stuck thread.
 
     a limit is reached ─▶ workers retire ─▶ all have left their groups ─▶ the last run ends
     the supervisor:       starts a spare    gives it the task             allows that one's replacement
@@ -46,11 +46,10 @@ class Limits(NamedTuple):
     memory_mb: float = math.inf
 
     @classmethod
-    def of(cls, settings: Iterable[Settings]) -> Limits | None:
-        """Returns the lowest limits of these services, or None if none has one."""
+    def of(cls, settings: Iterable[Settings]) -> Limits:
+        """Returns the lowest limits of these services."""
         each = [cls(one.replace_after_runs or math.inf, one.replace_at_mb or math.inf) for one in settings]
-        lowest = cls(*map(min, zip(cls(), *each, strict=True)))
-        return None if lowest == cls() else lowest
+        return cls(*map(min, zip(cls(), *each, strict=True)))
 
     def is_too_low(self, fresh_mb: float) -> bool:
         return self.memory_mb <= fresh_mb + _START_MB
@@ -98,10 +97,12 @@ class Replacement:
         self._has_complained = self._ends = False
         self.has_begun = False
         """Whether a limit was reached, and workers retire."""
-        self.has_handed_over = False
+        self.has_handed_over = self.has_stuck_thread = False
 
-    def counting(self, group: str, timed: Timed | None) -> Timed:
+    def counting(self, group: str, timed: Timed | None) -> Timed | None:
         """Returns a worker's ``timed``, which also calls the given one."""
+        if self._given == Limits():
+            return timed
         counter = self._counter
         have_run = self._have_run
 
@@ -148,8 +149,17 @@ class Replacement:
                 self.has_handed_over = True
                 return
             if ends:
+                stop.wait()  # a component that ends before the stop counts as broken
                 return
             self._woken.wait(_BUSY_S if self.has_begun else _IDLE_S)
+
+    def retire_for_stuck_thread(self) -> bool:
+        """Retires, unless the predecessor has not ended. Returns whether this process is going to end."""
+        with self._lock:
+            if not (self._ends or self.has_begun) and self._parent.may_retire.is_set():
+                self._begin("timeout_s")
+            self.has_stuck_thread = self._ends or self.has_begun
+            return self.has_stuck_thread
 
     def end(self) -> None:
         """The process stops, so from now on runs have only ``stop_timeout_s``."""
@@ -183,11 +193,14 @@ class Replacement:
                     "replacement_waits", limit=limit, effect="this process works on until the one before it has finished"
                 )
             return False
+        self._begin(limit, runs=runs)
+        return True
+
+    def _begin(self, limit: str, **fields: int) -> None:
         self.has_begun = True
-        _log.info("retiring", limit=limit, runs=runs, memory_mb=round(resident_mb()))
+        _log.info("retiring", limit=limit, **fields, memory_mb=round(resident_mb()))
         self._parent.retires()
         self._woken.set()
-        return True
 
     def _retire(self, now: float) -> None:
         """The successor cannot begin while a run needs its partition. So such consumers go first, and the others work on."""

@@ -97,6 +97,9 @@ class Heartbeat:
             if duties.effects:
                 calls[config.worker, config.lease_s] += duties.effects
 
+        with host.lock:
+            withheld = list(host.withheld_keys.values())
+
         def execute(statement: Sql) -> Result:
             result = connection.execute(statement)
             host.clock.note_answer()
@@ -109,6 +112,7 @@ class Heartbeat:
         return [
             *(hosts.renew_calls(effects, worker=name, lease_s=lease_s) for (name, lease_s), effects in calls.items()),
             *(hosts.renew_keys(leases, lease_s=lease_s) for lease_s, leases in keys.items()),
+            *(self._store.inbox.withhold(one.consumer, one.key, one.worker, lease_s=one.lease_s) for one in withheld),
         ]
 
     def _renew_leases_on_spare_connection(self, renewals: list[Steps[None]]) -> None:

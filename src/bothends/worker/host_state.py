@@ -4,9 +4,11 @@ connections, the connections of all that is no handler, and the clocks."""
 from __future__ import annotations
 
 import threading
+from typing import NamedTuple
 
 from bothends.stores import Store
 from bothends.stores.connection import Connection
+from bothends.stores.rows import OrderingKey
 from bothends.worker.clock_thread import ClockThread
 from bothends.worker.connection_lender import ConnectionLender
 from bothends.worker.database_clock import DatabaseClock
@@ -14,7 +16,16 @@ from bothends.worker.host_connections import HostConnections, Rank
 from bothends.worker.in_flight_lock import HostLock
 from bothends.worker.thread_pool import ThreadPool
 
-__all__ = ["HostState"]
+__all__ = ["HostState", "WithheldKey"]
+
+
+class WithheldKey(NamedTuple):
+    """A key whose retry must not run anywhere, because a thread of this process is stuck in its last attempt."""
+
+    consumer: int
+    key: OrderingKey
+    worker: str
+    lease_s: float
 
 
 class HostState:
@@ -27,6 +38,8 @@ class HostState:
         self.threads = ThreadPool(self.lock)
         self.clock_thread = ClockThread(self.lock)
         self.connections = HostConnections(store)
+        self.withheld_keys: dict[object, WithheldKey] = {}
+        """By thread. The heartbeat leases them, also after their workers have ended. The lock guards this."""
         self.woken = threading.Event()
         """The maintenance thread waits for it."""
         self.shortest_lease_s, self.longest_lease_s = float("inf"), 0.0

@@ -78,6 +78,8 @@ class MaintenanceThread:
                 member.error = error
                 member.has_left.set()
         finally:
+            while self._host.withheld_keys:  # they need the heartbeat until their threads end, or the process
+                time.sleep(_LAST_ANSWER_S)
             self._ended.set()
             self._heartbeat.thread.join(_LAST_ANSWER_S)
             self._redrive_thread.join(_LAST_ANSWER_S)

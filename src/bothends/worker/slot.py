@@ -14,7 +14,7 @@ from collections.abc import Generator, Iterable, Sequence
 from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import HandlerTimeout, describe_error
+from bothends.core.consuming import describe_error
 from bothends.core.states import Outcome
 from bothends.errors import RegistryError, StoreUnavailable
 from bothends.handling.running.async_runner import AsyncRunner
@@ -31,6 +31,7 @@ from bothends.stores.faults import StoreFault, fault_within
 from bothends.telemetry import logs, outages
 from bothends.worker.connection_borrower import ConnectionBorrower, call_on_loop
 from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.late_threads import LateThread
 from bothends.worker.outcome_reports import log_discarded_runs, report_outcomes
 from bothends.worker.shared_state import SharedState
 from bothends.worker.slot_permit import SlotPermit
@@ -77,6 +78,8 @@ class Slot:
         self._config = config
         self.cpu_s = 0.0
         """The processor time of its work, which whoever runs the work adds up."""
+        self.thread_id = 0
+        """The thread that runs its synchronous handlers."""
         self._woken = asyncio.Event() if config.consumer.is_async else threading.Event()
         self._result: tuple[Work, Sequence[Delivery], Counter[str]] | None = None
         """The work that has ended and is not yet settled, with its messages and their number by outcome."""
@@ -114,15 +117,17 @@ class Slot:
         else:  # all of its messages wait for earlier runs
             self._result = work, (), Counter()
 
-    def take_over_timed_out_work(self, timed_out: TimedOut) -> Waits[None]:
+    def take_over_timed_out_work(self, timed_out: TimedOut, thread: LateThread) -> Waits[None]:
         """Goes on where the abandoned thread was. The transaction decides whether a message is charged."""
         work = self.permit.work = timed_out.work
         self._abandoned_session = timed_out.session
         assert work.transaction is not None
+        if thread.is_awaited() and timed_out.session is not None:  # its locks are not kept meanwhile
+            yield from self._execute_ignoring_errors(self._end_abandoned_session(timed_out.session))
+        while thread.is_awaited() and self.permit.may_commit():  # its start marker or lease keeps other workers away
+            yield Wait(_CHECK_EVERY_S)
         if self.permit.may_commit():  # else a stop has ended the work, say, and no message is to blame
-            timeout_s = self._config.timeout_of(timed_out.culprits[0].handler)
-            error = HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}")
-            work.transaction.time_out(timed_out.culprits, error)
+            work.transaction.time_out(timed_out.culprits, thread.choose_error())
         yield from self._execute_with_retries(work, work.transaction)
 
     def abandon(self) -> None:
@@ -188,7 +193,7 @@ class Slot:
         return found
 
     def _execute_ignoring_errors(self, commands: Commands[None]) -> Waits[None]:
-        """Executes commands that only make the next batch faster. That batch meets and reports a failure that lasts."""
+        """Executes commands that only save time. The next transaction meets and reports a failure that lasts."""
         try:
             yield commands
         except Exception as error:

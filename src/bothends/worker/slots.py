@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from threading import Event
+from threading import Event, get_ident
 
 from bothends.core.connection_loans import WITH_DJANGO, Loan
 from bothends.handling.transactions.commands import Abandoned
@@ -21,43 +21,33 @@ from bothends.telemetry import logs
 from bothends.worker.connection_borrower import connection_kind_of, first_need_of
 from bothends.worker.connection_lender import PooledConnection
 from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.late_threads import LateThreads
 from bothends.worker.shared_state import SharedState
 from bothends.worker.slot import Slot, Waits
 from bothends.worker.tasks import Tasks
-from bothends.worker.work import Stall, TimedOut
+from bothends.worker.work import TimedOut
 
-__all__ = ["ABANDONED_MAX", "EXIT_STUCK", "Slots"]
+__all__ = ["Slots"]
 
-ABANDONED_MAX = 4
-"""Too many abandoned threads of one consumer are stuck from this number on."""
-_ENDS_WITHIN_S = 5.0
-"""Seconds that an abandoned thread gets to end before it counts as stuck. One that waits for the database ends at once."""
-_ENDING_MAX = 32
-"""There are also too many if this many more are abandoned than working. Short timeouts add them quickly."""
-EXIT_STUCK = 76
 _CHECK_EVERY_S = 0.25
 """Most seconds between two checks while work runs. A deadline that is further off when its run begins is met exactly."""
-_REMEDY = "give the handlers' calls to other systems timeouts of their own"
 _log = logs.get("worker")
 
 
 class Slots:
-    """Python cannot end a thread, so only a new process frees what stuck handlers have taken. ``exit`` ends this process. If it
-    is None, the process is the application's: the worker then takes no new work while too many threads are stuck.
-    ``wake_poller`` is called when ``InFlight.needs_poll``. The host's lock guards the private fields."""
+    """For ``retire_process`` see ``LateThreads``. ``wake_poller`` is called when ``InFlight.needs_poll``. The host's lock
+    guards the private fields."""
 
-    def __init__(self, shared: SharedState, exit: Callable[[int], object] | None, wake_poller: Callable[[], None]) -> None:
+    def __init__(self, shared: SharedState, retire_process: Callable[[], bool] | None, wake_poller: Callable[[], None]) -> None:
         consumer = shared.config.consumer
         self.error: BaseException | None = None
         """Why some work has neither ended nor goes on. The worker must end then, or the work's keys would wait for ever."""
-        self.problem: str | None = None
-        """Why the worker takes no new work."""
+        self.late_threads = LateThreads(shared, retire_process)
         self.have_ended = Event()
         """Is set when the worker stops, and no work runs."""
         self._shared = shared
         self._host = shared.host
         self._in_flight = shared.in_flight_lock.in_flight
-        self._exit = exit
         self._wake_poller = wake_poller
         self._kind = connection_kind_of(consumer)
         self._first_need = first_need_of(consumer)
@@ -67,8 +57,6 @@ class Slots:
         self._request: Loan[PooledConnection] | None = None
         """The loan for the next work."""
         self._phase = Phase.RUNNING
-        self._abandoned: dict[Slot, float] = {}
-        """Slots whose abandoned thread has not ended, with the time from which it counts as stuck (monotonic seconds)."""
 
     def start(self, connections: int | None) -> None:
         """``connections`` is the setting."""
@@ -143,7 +131,6 @@ class Slots:
 
     def _finish(self, slot: Slot) -> None:
         self._running.discard(slot)
-        self._abandoned.pop(slot, None)
         slot.borrower.end_spare_loan()
         try:
             slot.settle(self._in_flight)
@@ -156,14 +143,16 @@ class Slots:
         for one in late:
             old = self._slots[index := one.work.thread]
             self._running.remove(old)
+            thread = self.late_threads.add(old, old.thread_id, one)
             self._host.lock.afterwards.append(old.abandon)
             slot = self._slots[index] = Slot(self._shared, index)
-            self._start(slot, slot.take_over_timed_out_work(one))
+            self._start(slot, slot.take_over_timed_out_work(one, thread))
 
     # Without the lock
 
     def _run_on_thread(self, slot: Slot, steps: Waits[None]) -> Callable[[], None] | None:
         began_s = time.thread_time()
+        slot.thread_id = get_ident()
         try:
             drive(steps, slot.execute_or_wait)
         except BaseException as error:
@@ -181,26 +170,27 @@ class Slots:
         else:
             self.error = self.error or error
         with self._host.lock:
+            self.late_threads.note_ended(slot)
             self._finish(slot)
 
     def _check(self) -> None:
         """Replaces the threads whose handler has run past its deadline, and cancels the tasks that cannot commit."""
-        if not (self._running or self._abandoned or self.problem):
+        late_threads = self.late_threads
+        if not (self._running or late_threads.by_slot or late_threads.problem):
             return
         try:
             with self._shared.in_flight_lock as in_flight:
                 late = in_flight.time_out(now_s := time.monotonic(), deadline.left_s)
-                for one in late:
-                    self._abandoned[self._slots[one.work.thread]] = now_s + _ENDS_WITHIN_S
-                    self._host.lock.afterwards.append(partial(self._log_timeout, one, len(self._abandoned)))
+                for count, one in enumerate(late, len(late_threads.by_slot) + 1):
+                    self._host.lock.afterwards.append(partial(self._log_timeout, one, count))
                 self._take_over(late)
                 if self._tasks is not None:
                     self._tasks.cancel_those_that_cannot_commit(self._running, in_flight)
                 self._host.clock_thread.check_by(
                     min(now_s + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s), in_flight.next_deadline_s())
                 )
-                abandoned, stuck = len(self._abandoned), sum(stuck_at <= now_s for stuck_at in self._abandoned.values())
-            self._react_to_stuck_threads(abandoned, stuck >= ABANDONED_MAX or abandoned >= in_flight.slot_count + _ENDING_MAX)
+            if late_threads.by_slot or late_threads.problem:
+                late_threads.check()
         except Exception as error:
             self.error = self.error or error
 
@@ -209,24 +199,3 @@ class Slots:
         _log.error(
             "handler_abandoned", **log_fields(self._shared.group, late.culprits), timeout_s=timeout_s, abandoned=abandoned
         )
-
-    def _react_to_stuck_threads(self, abandoned: int, too_many: bool) -> None:
-        if too_many and self._exit is not None:
-            _log.critical("too_many_handlers_stuck", abandoned=abandoned, effect="this process restarts", do=_REMEDY)
-            with self._host.lock:
-                self._abandoned.clear()
-            self._exit(EXIT_STUCK)
-        elif too_many != (self.problem is not None):
-            self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
-            with self._shared.in_flight_lock as in_flight:
-                in_flight.set_stuck(None if self.problem is None else Stall(time.monotonic(), self.problem))
-            if too_many:
-                _log.critical(
-                    "too_many_handlers_stuck",
-                    consumer=self._shared.group,
-                    abandoned=abandoned,
-                    effect="this consumer takes no messages until they end, or the process restarts",
-                    do=_REMEDY,
-                )
-            else:
-                _log.info("stuck_handlers_ended", consumer=self._shared.group)

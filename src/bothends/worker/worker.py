@@ -92,7 +92,7 @@ class Worker:
     alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
     the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
     ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
-    For ``timed`` see ``BatchSizer``, for ``exit`` see ``Slots``, for ``succeeds`` see ``note_start``.
+    For ``timed`` see ``BatchSizer``, for ``retire_process`` see ``LateThreads``, for ``succeeds`` see ``note_start``.
     ``upgrade`` takes over from an earlier release; see ``wiring.upgrade``.
     """
 
@@ -128,7 +128,7 @@ class Worker:
         resources: object = None,
         observe: Callable[[object], None] | None = None,
         isolation: SuspectIsolation = PROCESS,
-        exit: Callable[[int], object] | None = None,
+        retire_process: Callable[[], bool] | None = None,
         by_message: bool = False,
         adopt: bool = False,
         room: Room = ROOM,
@@ -154,7 +154,7 @@ class Worker:
         self._prefix = prefix
         self._member = member
         self._lease_s = lease_s
-        self._exit = exit
+        self._retire_process = retire_process
         self.by_message = by_message
         self._adopt = adopt
         self._transaction_s = transaction_s
@@ -254,7 +254,7 @@ class Worker:
 
     def problem(self) -> str | None:
         """Returns why this worker takes no messages although it runs, or None. Any thread may call it."""
-        return self._slots.problem if hasattr(self, "_slots") else None
+        return self._slots.late_threads.problem if hasattr(self, "_slots") else None
 
     def retire(self) -> None:
         """Stops as ``stop`` does, but ``stop_timeout_s`` begins only with ``begin_stop_timeout``. Any thread may call both."""
@@ -333,7 +333,7 @@ class Worker:
         self._shared = SharedState(
             config, self.group, self.in_flight_lock, self._isolation, self._loop, self._resources, self._observe, self.host
         )
-        self._slots = Slots(self._shared, self._exit, self._wake_poller)
+        self._slots = Slots(self._shared, self._retire_process, self._wake_poller)
         self._maintenance = Maintenance(self._shared, self._parking_limit)
         with self.in_flight_lock as in_flight:
             in_flight.pause("operator", row.paused)
@@ -601,7 +601,7 @@ class Worker:
         has_time()
         with self.in_flight_lock as in_flight:
             in_flight.pause("stopping", True)
-        while self.consumer.at_most_once and self._has_records_in_flight() and has_time():
+        while self.consumer.at_most_once and self._has_records_in_flight() and not self.problem() and has_time():
             self._queue_records(self._poll_to_stay_in_group())  # they are acknowledged already
             time.sleep(_BUSY_POLL_S)
         with self.in_flight_lock as in_flight:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from bothends.errors import ConfigError
 from bothends.service import Handler, gives_coroutines, name_of
+from bothends.system.interrupts import receive_interrupt
 
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
@@ -45,7 +46,11 @@ def wrap_in_middleware(config: ConsumerConfig, handler: Handler) -> Callable[[An
 
 def _make_synchronous(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     def call(event: Any, ctx: Any) -> Any:
-        result = function(event, ctx)
+        try:
+            result = function(event, ctx)
+        except BaseException:
+            receive_interrupt()
+            raise
         return (
             asyncio.run(_await_result(result))
             if result is not None and inspect.isawaitable(result)
@@ -87,7 +92,11 @@ def _make_asynchronous(function: Callable[[Any, Any], Any]) -> Callable[[Any, An
 
 def _apply_middleware(middleware: Callable[..., Any], call_next: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
     def call(event: Any, ctx: Any) -> Any:
-        result = middleware(event, ctx, call_next)
+        try:
+            result = middleware(event, ctx, call_next)
+        except BaseException:
+            receive_interrupt()
+            raise
         if inspect.iscoroutine(result):
             result.close()
             raise _build_async_middleware_error(middleware)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
-from bothends.core.consuming import HandlerTimeout, SwallowedError, describe_error
+from bothends.core.consuming import HandlerStuck, HandlerTimeout, SwallowedError, describe_error
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable, Unavailable
 from bothends.handling.transactions.commands import ExtraConnectionFailed, HandlerResult, Released, Superseded
 from bothends.handling.transactions.delivery import Delivery
@@ -258,8 +258,9 @@ def is_cut_off(run: HandlerResult, silence: Silence) -> bool:
 def may_be_excused(error: BaseException, silence: Silence) -> bool:
     """Returns whether the database or the network may have caused a timeout: the database was silent, one connection got no
     answer, or the server's backstop has struck although this process was running, as it does when its clock jumps forward.
-    Also true if the transaction was ended while a handler computed."""
-    if not isinstance(error, HandlerTimeout) or silence is Silence.PROCESS:
+    Also true if the transaction was ended while a handler computed. An excused run is repeated at once, so never one that
+    is stuck."""
+    if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck) or silence is Silence.PROCESS:
         return False
     if silence is Silence.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
         return True

@@ -133,6 +133,20 @@ class ParkingSteps(ABC):
         """Alone. Extends those leases that are still the same to ``lease_s`` seconds from now. Skips a key that a transaction
         has locked, which nobody can lease meanwhile. May be repeated."""
 
+    def withhold(self, consumer: int, key: OrderingKey, worker: str, *, lease_s: float) -> Steps[None]:
+        """Alone. Leases a key that waits for a retry, even before that is due, so that nobody runs it for ``lease_s`` seconds.
+        Skips a key that another worker has leased, or that a transaction has locked. May be repeated."""
+        yield self._of(
+            f"update {{s}}.blocked_keys set worker = :worker, lease_until = {{lease:lease_s}} where {KEY} and exists ("
+            f"select 1 from {{s}}.blocked_keys where {KEY} and state = 'retrying' "
+            "and (lease_until is null or worker = :worker) {skip})",
+            consumer,
+            key,
+            worker=worker,
+            lease_s=float(lease_s),
+            **self._texts.lease_clock(),
+        )
+
     def give_up(self, consumer: int, lease: Lease) -> Steps[None]:
         """Alone. Ends the lease if it is still the same, so that another process can take the key at once. May be
         repeated."""

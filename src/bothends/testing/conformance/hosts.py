@@ -81,6 +81,20 @@ class HostConformance(Bench):
         self.forward(work, LEASE_S * 0.6)
         assert [lease.key for lease in self.lease(workers(), consumer, "d2")] == [lost.key]
 
+    def test_a_withheld_key_is_not_leased_until_its_lease_runs_out(
+        self, work: Work, workers: Callable[[], Work], consumer: int
+    ) -> None:
+        """Fails: a retry runs beside the stuck thread of its last attempt, or never runs after that process has ended."""
+        self.park(work, consumer, first := message("m1"), message("m2", queue=OTHER))
+        for _ in range(2):
+            work.do(work.store.inbox.withhold(consumer, first.queue, "stuck", lease_s=LEASE_S))
+            self.forward(work, LEASE_S * 0.6)
+        other = workers()
+        assert [lease.key for lease in self.lease(other, consumer, "d2")] == [OTHER]
+        work.do(work.store.inbox.withhold(consumer, OTHER, "stuck", lease_s=2 * LEASE_S))  # it is not this worker's
+        self.forward(work, LEASE_S * 1.2)
+        assert {lease.key for lease in self.lease(other, consumer, "d2")} == {first.queue, OTHER}
+
     def test_only_the_named_calls_of_the_worker_are_renewed(self, work: Work, consumer: int) -> None:
         """Fails: a slow call is repeated while it runs, or the call of a dead worker is waited for without end."""
         effects = work.store.effects

@@ -1,0 +1,135 @@
+"""Watches the abandoned threads of one consumer, whose handlers have run past their timeout.
+
+    abandoned ─▶ interrupted ─▶ ends
+        └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
+                                          └─ it cannot retire ─▶ dead letter
+
+A transaction is rolled back, so its retry may run beside the thread, and only a pile of such threads matters. A run without a
+transaction must not overlap its retry, so the slot that has taken over its work waits until the thread has ended or is stuck.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from bothends.core.consuming import HandlerStuck, HandlerTimeout
+from bothends.handling.transactions.verdict import Silence
+from bothends.stores.rows import OrderingKey
+from bothends.system.interrupts import interrupt
+from bothends.telemetry import logs
+from bothends.worker.host_state import WithheldKey
+from bothends.worker.shared_state import SharedState
+from bothends.worker.work import Stall, TimedOut
+
+__all__ = ["ABANDONED_MAX", "LateThread", "LateThreads"]
+
+ABANDONED_MAX = 4
+"""Too many abandoned threads of one consumer are stuck from this number on."""
+_GRACE_S = 5.0
+"""Seconds that an abandoned thread gets to end before it counts as stuck. Its start marker must remain a claim for so long."""
+_STEP_MAX_S = 0.5
+"""Most seconds of the grace period that pass between two checks. A longer gap means that this process stood still."""
+_ENDING_MAX = 32
+"""There are also too many if this many more are abandoned than working. Short timeouts add them quickly."""
+_REMEDY = "give the handlers' calls to other systems timeouts of their own"
+_log = logs.get("worker")
+
+
+@dataclass(eq=False, slots=True)
+class LateThread:
+    """The host's lock guards the fields. The slot that has taken over reads them without it."""
+
+    thread_id: int
+    key: OrderingKey | None
+    """The key whose retry must not overlap the thread. None if the run has a transaction."""
+    cause: str
+    checked_at_s: float
+    waited_s: float = 0.0
+    is_interrupted: bool = False
+    has_ended: bool = False
+    stuck_error: HandlerStuck | None = None
+    """Set when a thread with a ``key`` is stuck."""
+
+    def is_awaited(self) -> bool:
+        return self.key is not None and not self.has_ended and self.stuck_error is None
+
+    def choose_error(self) -> HandlerTimeout:
+        return HandlerTimeout(self.cause) if self.stuck_error is None or self.has_ended else self.stuck_error
+
+
+class LateThreads:
+    """Only a new process frees what a stuck thread has taken. ``retire_process`` asks for one, and returns whether this process
+    is going to end; it may be repeated. It is None if the process is the application's."""
+
+    def __init__(self, shared: SharedState, retire_process: Callable[[], bool] | None) -> None:
+        self.problem: str | None = None
+        """Why the worker takes no new work."""
+        self.by_slot: dict[object, LateThread] = {}
+        """The threads that have not ended. The host's lock guards this."""
+        self._shared = shared
+        self._host = shared.host
+        self._retire_process = retire_process
+
+    def add(self, slot: object, thread_id: int, timed_out: TimedOut) -> LateThread:
+        """Must be called under the lock, like the next method. So the thread is alive, and its id is not another one's."""
+        culprit = timed_out.culprits[0]
+        cause = f"the handler ran longer than timeout_s={self._shared.config.timeout_of(culprit.handler):g}"
+        late = self.by_slot[slot] = LateThread(thread_id, culprit.queue if culprit.effects else None, cause, time.monotonic())
+        late.is_interrupted = interrupt(thread_id)
+        return late
+
+    def note_ended(self, slot: object) -> None:
+        if (late := self.by_slot.pop(slot, None)) is not None:
+            late.has_ended = True
+            self._host.withheld_keys.pop(late, None)
+
+    def check(self) -> None:
+        """The clock thread calls this on each tick, without the lock."""
+        with self._shared.in_flight_lock as in_flight:
+            self._interrupt_and_count_time()
+            abandoned = len(self.by_slot)
+            stuck = [late for late in self.by_slot.values() if late.waited_s >= _GRACE_S]
+            too_many = len(stuck) >= ABANDONED_MAX or abandoned >= in_flight.slot_count + _ENDING_MAX
+        must_retire = too_many or any(late.key is not None for late in stuck)
+        retires = must_retire and self._retire_process is not None and self._retire_process()
+        with self._host.lock:
+            for late in stuck:
+                if late.is_awaited():
+                    self._stop_waiting(late, retires=retires)
+        if too_many != (self.problem is not None):
+            self._change_intake(abandoned, too_many=too_many, retires=retires)
+
+    def _interrupt_and_count_time(self) -> None:
+        """Leaves out the time in which this process stood still, or a database was silent that the threads may wait for."""
+        now_s = time.monotonic()
+        is_silent = self._host.clock.watch_for_silence()() is not Silence.NONE
+        for late in self.by_slot.values():
+            late.is_interrupted = late.is_interrupted or interrupt(late.thread_id)  # only once, so that it can clean up
+            late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
+            late.checked_at_s = now_s
+
+    def _stop_waiting(self, late: LateThread, *, retires: bool) -> None:
+        assert late.key is not None
+        config = self._shared.config
+        cause = f"{late.cause}, and its thread has not ended"
+        if retires:
+            self._host.withheld_keys[late] = WithheldKey(config.number, late.key, config.worker, config.lease_s)
+            # The delay lasts until the heartbeat has leased the key.
+            late.stuck_error = HandlerStuck(f"{cause}; its process is replaced before any retry", config.lease_s)
+        else:
+            late.stuck_error = HandlerStuck(f"{cause}; a retry could overlap it, so restart its process before a redrive", None)
+
+    def _change_intake(self, abandoned: int, *, too_many: bool, retires: bool) -> None:
+        self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
+        with self._shared.in_flight_lock as in_flight:
+            in_flight.set_stuck(None if self.problem is None else Stall(time.monotonic(), self.problem))
+        if too_many:
+            waits = "this consumer takes no messages until they end, or the process restarts"
+            effect = "this process is replaced" if retires else waits
+            _log.critical(
+                "too_many_handlers_stuck", consumer=self._shared.group, abandoned=abandoned, effect=effect, do=_REMEDY
+            )
+        else:
+            _log.info("stuck_handlers_ended", consumer=self._shared.group)
