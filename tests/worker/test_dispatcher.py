@@ -20,6 +20,7 @@ from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import OrderingKey
 from bothends.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
 from bothends.worker.in_flight import InFlight
+from bothends.worker.work import Stall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import fast_time, publish, working
@@ -296,3 +297,9 @@ def test_batches_that_outlast_a_decision_give_way_to_one_thread_too():
         if width.is_single_threaded:
             break
     assert width.is_single_threaded
+
+
+def test_a_consumer_with_too_many_stuck_threads_is_not_free_to_take_over():
+    flight = flight_with("")
+    flight.set_stuck(Stall(0.0, "too many handlers are stuck"))
+    assert (flight.has_free_slot(), flight.latest_begin_s()) == (False, -math.inf)

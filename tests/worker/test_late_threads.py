@@ -198,6 +198,39 @@ def test_where_the_process_cannot_retire_the_message_is_dead(desk: Desk, broker:
     assert "its thread has not ended" in desk.rows("error", "dead_letters")[0][0]
 
 
+def test_on_dead_is_not_called_while_the_run_may_still_succeed(desk: Desk, broker: MemoryBroker) -> None:
+    handler = Hanging(desk)
+    desk.consumer.on_dead(Placed)(lambda event, ctx, failure: handler.seen.append("on_dead"))
+    with working(desk, broker):
+        until(lambda: desk.rows("id", "dead_letters"))
+    assert handler.seen == ["a1"]
+
+
+def test_a_process_does_not_retire_under_a_call_of_once(desk: Desk, broker: MemoryBroker) -> None:
+    """Its end would tear the call off, between a debit and a credit perhaps."""
+    retirement = Retirement()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        ctx.once("transfer", lambda key: threading.Event().wait(10 * HANG_S), result=bool)
+
+    desk.declare(handler, effects=True, timeout_s=1, retry=THRICE)
+    with working(desk, broker, retire_process=retirement, lease_s=4):
+        until(lambda: retirement.is_asked or desk.rows("id", "dead_letters"))
+    assert (retirement.is_asked, desk.rows("reason", "dead_letters")) == (False, [("outcome_unknown",)])
+
+
+def test_the_clock_thread_waits_for_no_log_handler(desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch) -> None:
+    logged, may_go_on = threading.Event(), threading.Event()
+    monkeypatch.setattr("bothends.worker.slots._log.error", lambda *_, **__: (logged.set(), may_go_on.wait(10 * HANG_S)))
+    Hanging(desk)
+    with working(desk, broker) as worker:
+        assert logged.wait(HANG_S)
+        try:
+            wait_for_checks(worker)
+        finally:
+            may_go_on.set()
+
+
 def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:

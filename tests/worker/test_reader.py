@@ -127,3 +127,14 @@ def test_a_fault_under_the_shared_lock_ends_only_its_own_worker(process, method)
     process.send("b")
     until(lambda: process.handled()[1] == 2)
     assert (type(broken.error), other.ended) == (ZeroDivisionError, False)
+
+
+def test_a_consumer_with_one_slot_keeps_its_thread(process, monkeypatch):
+    """Its handler may keep an object that is bound to a thread, such as a connection of ``sqlite3``."""
+    monkeypatch.setattr("bothends.worker.thread_pool.IDLE_S", 0.0)
+    threads = [set(), set()]
+    process.start([lambda event, ctx, own=own: own.add(threading.current_thread()) for own in threads], concurrency=1)
+    for count, key in enumerate("abc", 1):
+        process.send(key)
+        until(lambda count=count: process.handled() == [count] * 2 and not any(one._slots._running for one in process.workers))
+    assert [len(own) for own in threads] == [1, 1]

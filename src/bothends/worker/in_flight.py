@@ -373,10 +373,13 @@ class InFlight:
 
     def has_free_slot(self) -> bool:
         """May be called without the lock."""
-        return bool(self._vacant_slots)
+        return bool(self._vacant_slots) and self._stuck_reason is None
 
     def latest_begin_s(self) -> float:
-        """Returns since when all slots have been in their present runs. Infinity if one is in none."""
+        """Returns since when all slots have been in their present runs. Infinity if one is in none. Stuck threads count as
+        runs that began long ago."""
+        if self._stuck_reason is not None:
+            return -math.inf
         works = self.unsettled_work()
         is_full = not self._vacant_slots and all(work.begun for work in works)
         return max(work.began_s for work in works) if is_full else math.inf

@@ -6,17 +6,19 @@
 
 A transaction is rolled back, so its retry may run beside the thread, and only a pile of such threads matters. A run without a
 transaction must not overlap its retry, so the slot that has taken over its work waits until the thread has ended or is stuck.
+A thread that is stuck within ``ctx.once`` is left to finish that call, and ``if_unknown`` decides about its retry.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from dataclasses import dataclass
+from functools import partial
 
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
 from bothends.handling.transactions.verdict import Silence
-from bothends.stores.rows import OrderingKey
+from bothends.stores.rows import EffectKey, OrderingKey
 from bothends.system.interrupts import interrupt
 from bothends.telemetry import logs
 from bothends.worker.host_state import WithheldKey
@@ -44,6 +46,8 @@ class LateThread:
     thread_id: int
     key: OrderingKey | None
     """The key whose retry must not overlap the thread. None if the run has a transaction."""
+    effects: Set[EffectKey]
+    """The calls of ``ctx.once`` that it makes now."""
     cause: str
     checked_at_s: float
     waited_s: float = 0.0
@@ -72,11 +76,12 @@ class LateThreads:
         self._host = shared.host
         self._retire_process = retire_process
 
-    def add(self, slot: object, thread_id: int, timed_out: TimedOut) -> LateThread:
+    def add(self, slot: object, thread_id: int, effects: Set[EffectKey], timed_out: TimedOut) -> LateThread:
         """Must be called under the lock, like the next method. So the thread is alive, and its id is not another one's."""
         culprit = timed_out.culprits[0]
         cause = f"the handler ran longer than timeout_s={self._shared.config.timeout_of(culprit.handler):g}"
-        late = self.by_slot[slot] = LateThread(thread_id, culprit.queue if culprit.effects else None, cause, time.monotonic())
+        key = culprit.queue if culprit.effects else None
+        late = self.by_slot[slot] = LateThread(thread_id, key, effects, cause, time.monotonic())
         late.is_interrupted = interrupt(thread_id)
         return late
 
@@ -91,6 +96,9 @@ class LateThreads:
             self._interrupt_and_count_time()
             abandoned = len(self.by_slot)
             stuck = [late for late in self.by_slot.values() if late.waited_s >= _GRACE_S]
+            for late in stuck:
+                if late.effects:  # the end of the process would tear the call off
+                    late.key = None
             too_many = len(stuck) >= ABANDONED_MAX or abandoned >= in_flight.slot_count + _ENDING_MAX
         must_retire = too_many or any(late.key is not None for late in stuck)
         retires = must_retire and self._retire_process is not None and self._retire_process()
@@ -128,8 +136,12 @@ class LateThreads:
         if too_many:
             waits = "this consumer takes no messages until they end, or the process restarts"
             effect = "this process is replaced" if retires else waits
-            _log.critical(
-                "too_many_handlers_stuck", consumer=self._shared.group, abandoned=abandoned, effect=effect, do=_REMEDY
-            )
+            with self._host.lock:  # a log handler may block, as one that sends mail does, and the clock thread must not
+                self._host.threads.submit(
+                    partial(self._log_too_many, abandoned, effect), lambda _: self._log_too_many(abandoned, effect)
+                )
         else:
             _log.info("stuck_handlers_ended", consumer=self._shared.group)
+
+    def _log_too_many(self, abandoned: int, effect: str) -> None:
+        _log.critical("too_many_handlers_stuck", consumer=self._shared.group, abandoned=abandoned, effect=effect, do=_REMEDY)

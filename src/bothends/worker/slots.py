@@ -25,6 +25,7 @@ from bothends.worker.late_threads import LateThreads
 from bothends.worker.shared_state import SharedState
 from bothends.worker.slot import Slot, Waits
 from bothends.worker.tasks import Tasks
+from bothends.worker.thread_pool import ThreadPool
 from bothends.worker.work import TimedOut
 
 __all__ = ["Slots"]
@@ -52,6 +53,9 @@ class Slots:
         self._kind = connection_kind_of(consumer)
         self._first_need = first_need_of(consumer)
         self._tasks = Tasks(shared, self._finish, self._fail) if consumer.is_async else None
+        has_one_thread = self._in_flight.slot_count == 1 and not consumer.is_async
+        self._threads = ThreadPool(self._host.lock, keeps_threads=True) if has_one_thread else self._host.threads
+        """A consumer with one slot keeps its thread, since its handlers may use objects that are bound to one."""
         self._slots: dict[int, Slot] = {}
         self._running: set[Slot] = set()
         self._request: Loan[PooledConnection] | None = None
@@ -67,10 +71,11 @@ class Slots:
         with self._shared.in_flight_lock as in_flight:
             self._shared.in_flight_lock.on_news = self._react_to_news
             self._host.clock_thread.add(self._check, self._host.clock)
-            self._host.threads.count_workers(1)
+            for pool in {self._threads, self._host.threads}:
+                pool.count_workers(1)
             in_flight.has_news = True
             if connects:
-                self._start(slot := Slot(self._shared, -1), slot.connect())
+                self._start(slot := Slot(self._shared, -1), slot.connect(), self._host.threads)
 
     def halt(self) -> None:
         """Takes the work from all handlers that still run, so that it is rolled back."""
@@ -80,7 +85,8 @@ class Slots:
     def close(self) -> None:
         with self._host.lock:
             self._host.clock_thread.remove(self._check)
-            self._host.threads.count_workers(-1)
+            for pool in {self._threads, self._host.threads}:
+                pool.count_workers(-1)
         self._host.lender.remove_worker(self._shared.config.consumer)
 
     # Under the lock
@@ -122,10 +128,10 @@ class Slots:
             lender.end(self._request)
             self._request = None
 
-    def _start(self, slot: Slot, steps: Waits[None]) -> None:
+    def _start(self, slot: Slot, steps: Waits[None], pool: ThreadPool | None = None) -> None:
         self._running.add(slot)
         if self._tasks is None:
-            self._host.threads.submit(partial(self._run_on_thread, slot, steps), partial(self._fail, slot))
+            (pool or self._threads).submit(partial(self._run_on_thread, slot, steps), partial(self._fail, slot))
         else:
             self._tasks.start(slot, steps)
 
@@ -143,10 +149,12 @@ class Slots:
         for one in late:
             old = self._slots[index := one.work.thread]
             self._running.remove(old)
-            thread = self.late_threads.add(old, old.thread_id, one)
+            thread = self.late_threads.add(old, old.thread_id, old.permit.work.effects, one)
             self._host.lock.afterwards.append(old.abandon)
             slot = self._slots[index] = Slot(self._shared, index)
-            self._start(slot, slot.take_over_timed_out_work(one, thread))
+            steps = slot.take_over_timed_out_work(one, thread)
+            is_halt = self._in_flight.phase is Phase.HALTED
+            self._start(slot, steps if is_halt else self._log_timeout_before(steps, one, len(self.late_threads.by_slot)))
 
     # Without the lock
 
@@ -180,10 +188,7 @@ class Slots:
             return
         try:
             with self._shared.in_flight_lock as in_flight:
-                late = in_flight.time_out(now_s := time.monotonic(), deadline.left_s)
-                for count, one in enumerate(late, len(late_threads.by_slot) + 1):
-                    self._host.lock.afterwards.append(partial(self._log_timeout, one, count))
-                self._take_over(late)
+                self._take_over(in_flight.time_out(now_s := time.monotonic(), deadline.left_s))
                 if self._tasks is not None:
                     self._tasks.cancel_those_that_cannot_commit(self._running, in_flight)
                 self._host.clock_thread.check_by(
@@ -194,8 +199,10 @@ class Slots:
         except Exception as error:
             self.error = self.error or error
 
-    def _log_timeout(self, late: TimedOut, abandoned: int) -> None:
+    def _log_timeout_before(self, steps: Waits[None], late: TimedOut, abandoned: int) -> Waits[None]:
+        """Logs on the new thread. A log handler may block, and the clock thread serves all consumers."""
         timeout_s = self._shared.config.timeout_of(late.culprits[0].handler)
         _log.error(
             "handler_abandoned", **log_fields(self._shared.group, late.culprits), timeout_s=timeout_s, abandoned=abandoned
         )
+        yield from steps

@@ -21,6 +21,7 @@ __all__ = ["IDLE_S", "Job", "ThreadPool"]
 
 IDLE_S = 30.0
 """Seconds without work after which a thread ends."""
+_numbers = itertools.count()
 
 Job: TypeAlias = Callable[[], Callable[[], None] | None]
 """Returns its last step, which is made under the lock when the thread already counts as idle. So the thread itself gets the
@@ -34,14 +35,14 @@ class _Thread:
 
 
 class ThreadPool:
-    """All methods must be called under the host's lock."""
+    """All methods must be called under the host's lock. With ``keeps_threads`` an idle thread stays while a worker does."""
 
-    def __init__(self, lock: HostLock) -> None:
+    def __init__(self, lock: HostLock, *, keeps_threads: bool = False) -> None:
         self._lock = lock
+        self._keeps_threads = keeps_threads
         self._worker_count = 0
         self._idle: list[_Thread] = []
         """The last one gets the next job, so that the others can end."""
-        self._numbers = itertools.count()
         self._context = copy_context()
         """What threads inherit, such as Sentry's scopes. It must not be that of the handler's run which starts them."""
 
@@ -62,7 +63,7 @@ class ThreadPool:
             self._idle.clear()
 
     def _start_thread(self, job: Job, on_failure: Callable[[RuntimeError], None]) -> None:
-        name = f"bothends-thread-{next(self._numbers)}"
+        name = f"bothends-thread-{next(_numbers)}"
         thread = threading.Thread(target=self._run, args=(_Thread(job),), name=name, daemon=True, **empty_context())
         try:
             self._context.copy().run(thread.start)
@@ -76,7 +77,8 @@ class ThreadPool:
                     thread.job = None
                     self._idle.append(thread)
                     last_step()
-                if not thread.woken.wait(IDLE_S if self._worker_count else 0.0):
+                idle_s = None if self._keeps_threads else IDLE_S
+                if not thread.woken.wait(idle_s if self._worker_count else 0.0):
                     with self._lock:
                         if thread in self._idle:
                             self._idle.remove(thread)

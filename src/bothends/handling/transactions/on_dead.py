@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from bothends.core.consuming import Failure, HandlerTimeout, describe_error, traceback_of
+from bothends.core.consuming import Failure, HandlerStuck, HandlerTimeout, describe_error, traceback_of
 from bothends.core.on_dead import RETRIED_REASONS, OnDeadReport, find_doubt, has_committed, history_with_report
 from bothends.core.states import Outcome
 from bothends.errors import HandlerEndedTransaction, StoreUnavailable
@@ -41,6 +41,7 @@ __all__ = ["CRASHES_MAX", "note_unanswered_commit", "plan_on_dead", "resume_on_d
 
 CRASHES_MAX = 5
 """Deaths of the process after which a function is given up, if the consumer has ``Retry(crashes=None)``."""
+_STILL_RUNS = "its last run has not ended, and may still succeed"
 _ENDED = "the handler has ended its transaction, so some of its writes may be committed"
 _UNANSWERED = "a COMMIT of its handler got no answer"
 _BARRED = "an earlier dead letter of the message has left open whether it was handled"
@@ -156,6 +157,8 @@ def plan_on_dead(config: ConsumerConfig, delivery: Delivery, error: BaseExceptio
     doubt = _UNANSWERED if delivery.may_be_committed else None
     if error is not None and any(isinstance(one, HandlerEndedTransaction) for one in within(error)):
         doubt = _ENDED
+    if isinstance(error, HandlerStuck):
+        doubt = _STILL_RUNS
     delivery.contentions = 0  # the function has tries and an excuse of its own
     delivery.timeout_excused = False
     delivery.on_dead = OnDeadCall(config, delivery, function, doubt)
