@@ -471,3 +471,21 @@ def test_duplicates_are_counted_by_their_cause(desk: Desk, broker: Broker) -> No
         consumer=desk.config.number,
     )
     assert [int(count) for count in counts[0]] == [30, 20, 50]
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_a_function_that_is_registered_on_the_connection_to_sqlite_stays(desk: Desk, broker: Broker) -> None:
+    answers: list[int] = []
+
+    def handler(event: Placed, ctx: Any) -> None:
+        if ctx.message.id == "1":
+            ctx.connection.create_function("answer", 0, lambda: 42)
+        answers.extend(ctx.connection.execute("select answer()").fetchone())
+
+    desk.declare(handler, retry=Retry(attempts=1))
+    with working(desk, broker) as worker:
+        for count, id in enumerate("12", 1):
+            publish(broker, desk, [(id, "a")])
+            until(lambda count=count: len(desk.rows("id", "inbox")) == count and not worker._slots._running)
+            assert len(worker.host.lender) == 0, "another consumer could borrow its connection"
+    assert answers == [42, 42]

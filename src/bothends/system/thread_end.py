@@ -1,4 +1,4 @@
-"""Lets a handler's framework clean up on a pool thread when that thread ends."""
+"""Cleans up what belongs to a pool thread when that thread ends."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ __all__ = ["at_thread_end", "end_thread"]
 _clean_ups = threading.local()
 
 
-def at_thread_end(clean_up: Callable[[], None]) -> None:
+def at_thread_end(clean_up: Callable[[], object]) -> None:
     """Has ``end_thread`` call this function on the current thread, once however often it is given."""
     vars(_clean_ups).setdefault("functions", set()).add(clean_up)
 

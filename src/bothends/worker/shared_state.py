@@ -38,3 +38,11 @@ class SharedState:
         """Any thread may call this when messages were parked or partitions assigned."""
         self.wake.set()
         self.host.woken.set()
+
+    def has_own_thread(self) -> bool:
+        """A consumer that runs one plain handler at a time keeps its thread, since it may use objects that are bound to one."""
+        return self.in_flight_lock.in_flight.slot_count == 1 and not self.config.consumer.is_async
+
+    def has_own_connection(self) -> bool:
+        """On SQLite that thread borrows no connection, so that functions which a handler has registered on it stay there."""
+        return not self.config.store.dialect.has_server and self.has_own_thread()

@@ -96,7 +96,11 @@ class Slot:
         self.borrower = ConnectionBorrower(shared, self.permit)
         kind = AsyncRunner if config.consumer.is_async else Runner
         self.runner: Runner | AsyncRunner = kind(
-            config, group=shared.group, resources=shared.resources, permit=self.permit, borrower=self.borrower
+            config,
+            group=shared.group,
+            resources=shared.resources,
+            permit=self.permit,
+            borrower=None if shared.has_own_connection() else self.borrower,
         )
 
     @property

@@ -56,7 +56,7 @@ class SlotPermit(Permit):
         self.note_borrowed_connection(guard, self.session, self.server)
 
     def blocked_consumers(self) -> Sequence[Consumer]:
-        return self._shared.host.lender.blocked_consumers()
+        return () if self._shared.has_own_connection() else self._shared.host.lender.blocked_consumers()
 
     def note_borrowed_connection(self, guard: Guard, session: Session | None, server: str) -> None:
         """Notes that the runner has this connection now. Raises StoreUnavailable if it must not use it."""

@@ -17,6 +17,7 @@ from bothends.handling.transactions.commands import Abandoned
 from bothends.handling.transactions.delivery import log_fields
 from bothends.stores.steps import drive
 from bothends.system import deadline
+from bothends.system.thread_end import at_thread_end
 from bothends.telemetry import logs
 from bothends.worker.connection_borrower import connection_kind_of, first_need_of
 from bothends.worker.connection_lender import PooledConnection
@@ -51,11 +52,9 @@ class Slots:
         self._in_flight = shared.in_flight_lock.in_flight
         self._wake_poller = wake_poller
         self._kind = connection_kind_of(consumer)
-        self._first_need = first_need_of(consumer)
+        self._first_need = None if shared.has_own_connection() else first_need_of(consumer)
         self._tasks = Tasks(shared, self._finish, self._fail) if consumer.is_async else None
-        has_one_thread = self._in_flight.slot_count == 1 and not consumer.is_async
-        self._threads = ThreadPool(self._host.lock, keeps_threads=True) if has_one_thread else self._host.threads
-        """A consumer with one slot keeps its thread, since its handlers may use objects that are bound to one."""
+        self._threads = ThreadPool(self._host.lock, keeps_threads=True) if shared.has_own_thread() else self._host.threads
         self._slots: dict[int, Slot] = {}
         self._running: set[Slot] = set()
         self._request: Loan[PooledConnection] | None = None
@@ -160,6 +159,8 @@ class Slots:
 
     def _run_on_thread(self, slot: Slot, steps: Waits[None]) -> Callable[[], None] | None:
         began_s = time.thread_time()
+        if slot.thread_id != get_ident() and self._shared.has_own_connection():
+            at_thread_end(slot.runner.close)
         slot.thread_id = get_ident()
         try:
             drive(steps, slot.execute_or_wait)
