@@ -3,6 +3,7 @@
 Servers form a tree. Each has imported one module more than its parent, so commands share what they have in common.
 """
 
+import faulthandler
 import gc
 import importlib
 import json
@@ -63,6 +64,7 @@ def run(command):
     for fd, path in enumerate(command["outputs"], 1):
         with open(path, "w") as file:
             os.dup2(file.fileno(), fd)
+    faulthandler.register(signal.SIGALRM, 2, chain=True)  # so that a command which hangs shows where
     os.chdir(command["folder"])
     os.environ.clear()
     os.environ.update(command["environment"])
