@@ -6,10 +6,9 @@ A feature is imported when it is first asked for, so that a process loads only w
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 if TYPE_CHECKING:
     from bothends.admin.hooks import StatusHooks
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
 
 __all__ = ["WorkerThreads", "import_features", "relay_hooks", "status_hooks", "upgrade"]
 
-_Threads = dict[str, Callable[[threading.Event, threading.Event], None]]
+_Threads: TypeAlias = "dict[str, Verifier | DeadlineThread]"
 
 
 def import_features() -> None:
@@ -80,7 +79,7 @@ class WorkerThreads:
 
         thread = self._deadlines.setdefault((worker.host, broker_url), DeadlineThread(open_broker))
         thread.workers.append(worker)
-        return {f"deadlines {worker.consumer.service.name}": thread.run} if len(thread.workers) == 1 else {}
+        return {f"deadlines {worker.consumer.service.name}": thread} if len(thread.workers) == 1 else {}
 
     def _add_to_verifier(
         self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, create_queues: bool
@@ -94,4 +93,4 @@ class WorkerThreads:
             verifier.add(worker, create=create_queues)
             return {}
         verifier = self._verifiers[worker.host, broker_url] = Verifier(worker, open_broker, create=create_queues)
-        return {f"verifier {worker.consumer.service.name}": verifier.run}
+        return {f"verifier {worker.consumer.service.name}": verifier}

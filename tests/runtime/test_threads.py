@@ -95,3 +95,16 @@ def test_a_stop_has_a_bound() -> None:
     assert threads.stop(0.05) is False
     let_go.set()
     assert threads.stop(HANG_S)
+
+
+def test_a_stop_succeeds_without_a_helper_that_is_past_its_own_timeout() -> None:
+    let_go = threading.Event()
+
+    def run(stop: threading.Event, ready: threading.Event) -> None:
+        ready.set()
+        let_go.wait(2 * HANG_S)
+
+    helper = Component("silent broker", run, helps=True, stop_timeout_s=lambda: 0.0)
+    assert started(works(), helper).stop(4 * HANG_S)
+    assert not helper.ended
+    let_go.set()

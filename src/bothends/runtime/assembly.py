@@ -322,7 +322,8 @@ class Assembly:
         url = need_broker(settings)
         open_own = None if self._shared_broker(settings) else partial(open_broker, url)
         threads = self._feature_threads.add(worker, url, open_own, create_queues=settings.create_topics)
-        return [component, *(Component(name, run, helps=True) for name, run in threads.items())]
+        helpers = [Component(name, one.run, helps=True, stop_timeout_s=one.stop_timeout_s) for name, one in threads.items()]
+        return [component, *helpers]
 
     def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[Component]:
         """Returns a thread for each of their outboxes that Debezium publishes."""

@@ -13,7 +13,6 @@ from contextlib import closing, contextmanager
 from functools import partial
 
 from bothends.brokers.contract import Broker, queues_for
-from bothends.core.thread_context import empty_context
 from bothends.sagas.deadlines import BATCH_MAX, DeadlineFiring
 from bothends.stores.common.sagas import find_due
 from bothends.stores.connection import Connection
@@ -80,17 +79,12 @@ class DeadlineThread:
         self._watches: dict[int, _Watch] = {}
         self._warn_at = 0.0
 
-    def run(self, stop: threading.Event, ready: threading.Event) -> None:
-        """Works on another thread, so that a silent broker does not delay a stop."""
-        ready.set()
-        thread = threading.Thread(
-            target=self._run_loop, args=(stop,), name="bothends-deadlines", daemon=True, **empty_context()
-        )
-        thread.start()
-        stop.wait()
-        thread.join(_CLOSE_S)
+    def stop_timeout_s(self) -> float:
+        """Returns how long a stop should wait for ``run``, which a silent broker can block."""
+        return _CLOSE_S
 
-    def _run_loop(self, stop: threading.Event) -> None:
+    def run(self, stop: threading.Event, ready: threading.Event) -> None:
+        ready.set()
         rest_s = ROUND_S
         while not stop.wait(rest_s):
             began = time.monotonic()

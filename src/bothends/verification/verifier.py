@@ -15,7 +15,6 @@ from functools import partial
 
 from bothends.brokers.contract import Broker, queues_for
 from bothends.codecs import manifests
-from bothends.core.thread_context import empty_context
 from bothends.errors import PublishError
 from bothends.stores.connection import Connection
 from bothends.stores.steps import run
@@ -64,17 +63,12 @@ class Verifier:
         """Must be called before ``run``."""
         self._readers.append(ManifestReader(worker, create=create))
 
-    def run(self, stop: threading.Event, ready: threading.Event) -> None:
-        """Works on another thread, so that a silent broker does not delay a stop."""
-        ready.set()
-        thread = threading.Thread(
-            target=self._run_loop, args=(stop,), name="bothends-manifests", daemon=True, **empty_context()
-        )
-        thread.start()
-        stop.wait()
-        thread.join(_CLOSE_S if any(reader.serves for reader in self._readers) else _POLL_S)
+    def stop_timeout_s(self) -> float:
+        """Returns how long a stop should wait for ``run``, which a silent broker can block."""
+        return _CLOSE_S if self._active_readers() else _POLL_S
 
-    def _run_loop(self, stop: threading.Event) -> None:
+    def run(self, stop: threading.Event, ready: threading.Event) -> None:
+        ready.set()
         for reader in self._readers:
             reader.schedule_look(LOOK_S)
         try:
