@@ -387,5 +387,5 @@ class Threads(RuleBasedStateMachine):
             self.go_on([9, 10, 11])
         self.acknowledge([])
         assert not [fate for fate in self.fates if fate.state == "open" and self.may_run(fate)]
-        assert ([key for one in self.dispatchers for key in one._locked_keys], self.flight.duties().leases) == ([], ())
+        assert ([key for one in self.dispatchers for key in one._locked_keys], self.flight.leases()) == ([], ())
         assert not self.flight.has_records()

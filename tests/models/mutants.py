@@ -71,12 +71,12 @@ def _charging_anybody(plain: Any) -> Any:
 def _holding_no_key(plain: Any) -> Any:
     """The claimed record waits by itself."""
 
-    def hold_back(self: Dispatcher, items: Any, names: Any) -> Any:
+    def hold_back(self: Dispatcher, items: Any, names: Any, is_claimed: Any) -> Any:
         for item, name in zip(items, names, strict=True):
-            if self._is_claimed(name):
+            if is_claimed(name):
                 force_setattr(item, "key", None)
                 self._queue[item] = item
-        return plain(self, items, names)
+        return plain(self, items, names, is_claimed)
 
     return hold_back
 

@@ -19,8 +19,7 @@ from greenlet import getcurrent
 
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.memory import MemoryLog
-from bothends.worker import redrive_thread
-from tests.models.simulation import Simulation, Thread, Threading
+from tests.models.simulation import Simulation, Thread
 
 TURN_S = 0.0002
 """What a thread takes from one statement to the next, so that the test also sees work that is half done."""
@@ -75,7 +74,6 @@ def staged() -> Iterator[Stage]:
         for (holder, name), theirs in real.items():
             patch.setattr(holder, name, by_thread(getattr(holder, name), theirs))
         patch.setattr(os, "urandom", urandom)
-        patch.setattr(redrive_thread, "threading", Threading)
         patch.setattr(MemoryLog, "wait", lambda log, version, seconds: stage.wait(seconds, lambda: log.version() != version))
         patch.setattr(LogSubscription, "rest", lambda *_: False)  # the threads that would end it have the real time
         patch.setattr(Stage, "current", stage)

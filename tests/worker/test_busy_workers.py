@@ -141,10 +141,10 @@ def test_a_free_worker_takes_a_retry(group: Group) -> None:
     group.publish(flaky="a", long="b")
     until(lambda: "long" in group.begun)
     desk.sql(f"update {desk.table('blocked_keys')} set next_at = now() returning 1")
-    until(lambda: look(first, lambda in_flight: in_flight.duties().leases))
+    until(lambda: look(first, lambda in_flight: in_flight.leases()))
 
     group.start(**options)
-    until(lambda: not look(first, lambda in_flight: in_flight.duties().leases))
+    until(lambda: not look(first, lambda in_flight: in_flight.leases()))
     end_lease = f"update {desk.table('blocked_keys')} set lease_until = now() where worker = 'elsewhere:1:1' returning 1"
     until(lambda: not desk.sql(end_lease) and desk.attempts() == [("flaky", 2)])
 

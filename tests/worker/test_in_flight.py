@@ -102,7 +102,7 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
     assert work.lease is old
     flight.take_in_key(new)
     flight.settle(work, [], 0.0)
-    assert flight.duties().leases == (new,)
+    assert flight.leases() == (new,)
 
 
 @pytest.mark.needs("postgresql")

@@ -450,7 +450,7 @@ def test_a_call_counts_as_running_until_its_result_is_stored(process: Process, w
     with process.workers[desk].in_flight_lock as in_flight:
         [work] = in_flight.unsettled_work()
         work.void = "a failover"
-        assert (len(in_flight.duties().effects), in_flight.must_cancel(work)) == (1, False)
+        assert (sum(len(one.effects) for one in in_flight.unsettled_work()), in_flight.must_cancel(work)) == (1, False)
     waits.gate.set()
     until(lambda: desk.rows("state", "effects") == [("completed",)])
 

@@ -161,4 +161,4 @@ def test_the_end_of_an_old_lease_leaves_the_keys_new_lease_to_be_renewed() -> No
     work = in_flight.hand_out(0, 10, 0.0)
     in_flight.take_in_key(new)
     in_flight.settle(work, [], 0.0)
-    assert in_flight.duties().leases == (new,)
+    assert in_flight.leases() == (new,)

@@ -258,7 +258,7 @@ def test_a_database_that_lets_nobody_in_pauses_consumption(desk: Desk, broker: B
         server.execute(f'alter database "{name}" allow_connections false')
         server.execute("select pg_terminate_backend(pid) from pg_stat_activity where datname = %s", [name])
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 30)])
-        until(lambda: look(worker, lambda in_flight: in_flight.duties().stalls))
+        until(lambda: look(worker, lambda in_flight: in_flight.stalls()))
         assert lag(desk, broker) == 28
         server.execute(f'alter database "{name}" allow_connections true')
         until(lambda: lag(desk, broker) == 0)
@@ -315,7 +315,7 @@ def test_a_handler_that_has_come_to_its_end_is_not_abandoned_any_more(desk: Desk
     assert in_flight.time_out(math.inf) == []
     assert in_flight.may_commit(work)
     in_flight.settle(work, [], 2.0)
-    assert (in_flight.duties().leases, in_flight._dispatcher._locked_keys) == ((), set())
+    assert (in_flight.leases(), in_flight._dispatcher._locked_keys) == ((), set())
 
 
 @only_sqlite

@@ -32,8 +32,7 @@ class Claims:
 
     def __init__(self, shared: SharedState) -> None:
         self._config = shared.config
-        self._in_flight_lock = shared.in_flight_lock
-        self._host = shared.host
+        self._shared = shared
         self._claim_ends_at: dict[int, float] = {}
         """For each marker of a working process, when it stops being a claim (monotonic seconds)."""
         self._suspect_markers: set[int] = set()
@@ -52,7 +51,7 @@ class Claims:
         """Alone. Updates the claims and the suspects. Returns whether it has released the messages of a new assignment."""
         config = self._config
         began = time.monotonic()
-        with self._in_flight_lock as in_flight:
+        with self._shared.in_flight_lock as in_flight:
             assignment = in_flight.unchecked_assignment()
         if assignment is None:
             runs = yield from config.store.inbox.markers(config.number, config.worker)
@@ -65,7 +64,7 @@ class Claims:
             config.suspects.load(run for run in runs if run.id in suspected)
             self._suspect_markers = suspected
         names = {name for run in claims for name in names_of(run) if name[1]}
-        with self._in_flight_lock as in_flight:
+        with self._shared.in_flight_lock as in_flight:
             in_flight.set_claims_of_others(names)
             if assignment is not None:
                 in_flight.mark_checked(assignment)
@@ -87,7 +86,7 @@ class Claims:
         if not consumer.inbox:  # no run outlasts its partition, so only a suspect's death is waited for
             runs = [run for run in runs if run.alone or run.lapses]
             most_s = 0.0
-        least_s = _WATCHED_LEASES * self._host.longest_lease_s
+        least_s = _WATCHED_LEASES * self._shared.host.longest_lease_s
         self._claim_ends_at = {
             run.id: self._claim_ends_at.get(run.id, now + max(least_s, most_s - max(0.0, run.age_s)))
             for run in runs

@@ -8,7 +8,7 @@ import contextlib
 import math
 import threading
 import time
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
 
@@ -21,6 +21,7 @@ from bothends.service import Consumer
 from bothends.stores.connection import is_pooled
 from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.steps import Steps
+from bothends.system import deadline
 from bothends.worker.connection_lender import PooledConnection
 from bothends.worker.shared_state import SharedState
 from bothends.worker.slot_permit import SlotPermit
@@ -59,15 +60,10 @@ class ConnectionBorrower:
         self._permit = permit
         self._kind = connection_kind_of(consumer)
         self._loop = shared.loop if consumer.is_async else None
-        self._lock = asyncio.Lock() if consumer.is_async else threading.Lock()
+        lock = asyncio.Lock() if consumer.is_async else threading.Lock()
+        self.lock, self.unlock = lock.acquire, lock.release
         self._first_need = first_need_of(consumer)
         self._loan: Loan[PooledConnection] | None = None
-
-    def lock(self) -> object:
-        return self._lock.acquire()
-
-    def unlock(self) -> None:
-        self._lock.release()
 
     def ask(self) -> bool:
         with self._host_lock:
@@ -90,8 +86,18 @@ class ConnectionBorrower:
                 loan = self._loan = self._lender.request(loan.consumer, loan.kind, loan.need)
         return loan
 
-    def waiting(self) -> AbstractContextManager[object]:
-        return self._permit.waiting()
+    @contextlib.contextmanager
+    def waiting(self) -> Iterator[None]:
+        work = self._permit.work
+        with self._host_lock:
+            work.waits_since_s = since_s = time.monotonic()
+        try:
+            yield
+        finally:
+            with self._shared.in_flight_lock as in_flight:
+                in_flight.end_connection_wait(work, time.monotonic())
+            if self._permit.is_in_user_code:
+                deadline.postpone(work, time.monotonic() - since_s)
 
     def wait(self) -> Awaitable[None] | None:
         if self._loop is not None:

@@ -11,7 +11,7 @@ from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
 
-from bothends.core.connection_loans import Budget, Lending, Loan, Need, State, budget
+from bothends.core.connection_loans import WITH_DJANGO, Budget, Lending, Loan, Need, State, budget
 from bothends.handling.running.runner_connections import LendableConnection
 from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
@@ -49,21 +49,18 @@ class ConnectionLender:
         self._lending = Lending[PooledConnection](_FIRST_BUDGET)
         self._on_grant: dict[Loan[PooledConnection], Callable[[], object]] = {}
         self._configured_max: int | None = None
-        self._connections_per_run = 1
         self._server: str | None = None
         self._borrowers: list[Consumer] = []
-        self._kinds: set[Hashable] = set()
         self._pending_closes: set[concurrent.futures.Future[None]] = set()
 
     # Workers
 
-    def add_worker(self, consumer: Consumer, setting: int | None, each: int = 1) -> None:
-        """Notes a worker, and its setting ``connections``. The smallest setting applies, and the largest ``each`` of
-        ``budget``."""
+    def add_worker(self, consumer: Consumer, setting: int | None) -> Sequence[Consumer]:
+        """Notes a worker, and its setting ``connections``. The smallest setting applies. Returns the earlier workers."""
         with self._lock:
             self._borrowers.append(consumer)
-            self._connections_per_run = max(self._connections_per_run, each)
             self._configured_max = min(filter(None, (setting, self._configured_max)), default=None)
+            return self._borrowers[:-1]
 
     def remove_worker(self, consumer: Consumer) -> None:
         """Closes the idle connections with the last worker, and later those that come back."""
@@ -72,19 +69,11 @@ class ConnectionLender:
             if self._borrowers:
                 return
             self._lending.close_idle()
-            self._kinds.clear()
             self._follow_up()
         with self._lock:
             closing = list(self._pending_closes)
         if closing:
             concurrent.futures.wait(closing, _CLOSE_S)
-
-    def is_first_of_kind(self, kind: Hashable) -> bool:
-        """Returns True to the one worker that is to open a connection of this kind before any message has come."""
-        with self._lock:
-            is_new = kind not in self._kinds
-            self._kinds.add(kind)
-            return is_new
 
     def blocked_consumers(self) -> Sequence[Consumer]:
         """Returns the consumers that get no connection while any handler has one."""
@@ -120,7 +109,8 @@ class ConnectionLender:
                 self._lending.close_idle()
             self._server = pooled.server
             self.first_server = self.first_server or pooled.server
-            self._lending.budget = budget(self._configured_max, limit, self._connections_per_run)
+            each = WITH_DJANGO if any(one.service.orm is not None for one in self._borrowers) else 1
+            self._lending.budget = budget(self._configured_max, limit, each)
             self._lending.opened(loan, pooled, time.monotonic())
             self._follow_up()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -19,7 +20,7 @@ class PauseDetector:
     def __init__(self, long_s: float, now_s: float) -> None:
         self._long_s = long_s
         self._last_s = now_s
-        self._paused_until_s = float("-inf")
+        self._paused_until_s = -math.inf
 
     def beat(self, now_s: float) -> None:
         if now_s - self._last_s >= self._long_s:
@@ -36,9 +37,9 @@ class DatabaseClock:
 
     def __init__(self, long_s: float) -> None:
         self.long_s = long_s
-        self._process: PauseDetector | None = None
+        self._process = PauseDetector(math.inf, 0.0)
         """Written by the clock thread."""
-        self._answers: PauseDetector | None = None
+        self._answers = PauseDetector(math.inf, 0.0)
         """Written by the heartbeat and maintenance threads."""
         self._offset_s: float | None = None
 
@@ -61,13 +62,11 @@ class DatabaseClock:
 
     def note_tick(self) -> None:
         """Notes that this process is not frozen."""
-        if self._process is not None:
-            self._process.beat(time.monotonic())
+        self._process.beat(time.monotonic())
 
     def note_answer(self) -> None:
         """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""
-        if self._answers is not None:
-            self._answers.beat(time.monotonic())
+        self._answers.beat(time.monotonic())
 
     def watch_for_silence(self) -> Callable[[], Silence]:
         """Returns a function that tells which side has stood still for long since this call. Neither has, without ``start``."""
@@ -75,12 +74,8 @@ class DatabaseClock:
 
         def silence() -> Silence:
             now_s = time.monotonic()
-            if self._process is not None and self._process.has_paused_since(since_s, now_s):
+            if self._process.has_paused_since(since_s, now_s):
                 return Silence.COMPUTING if deadline.computed_since(since_s) else Silence.PROCESS
-            return (
-                Silence.DATABASE
-                if self._answers is not None and self._answers.has_paused_since(since_s, now_s)
-                else Silence.NONE
-            )
+            return Silence.DATABASE if self._answers.has_paused_since(since_s, now_s) else Silence.NONE
 
         return silence

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, count, islice
 
 from bothends.brokers.contract import Partition
@@ -49,8 +49,6 @@ class Dispatcher:
         """The records that are set aside, by their key. A record without a key is its own."""
         self._running: set[Item] = set()
         self._locked_keys: set[DispatchKey | Item] = set()
-        self._claimed_elsewhere: Set[Name] = frozenset()
-        self._claimed_here: set[Name] = set()
         self._held_back: dict[Item, Name] = {}
         self._favoured_partition: tuple[Partition, float] | None = None
         """The partition whose records run first, and since when."""
@@ -141,34 +139,17 @@ class Dispatcher:
 
     # Claims
 
-    @property
-    def has_claims(self) -> bool:
-        return bool(self._claimed_elsewhere or self._claimed_here)
+    def held_back_names(self) -> Iterable[Name]:
+        return self._held_back.values()
 
-    def waits_for_other_workers(self) -> bool:
-        """Returns whether a record is held back for a run of another worker."""
-        return any(name in self._claimed_elsewhere for name in self._held_back.values())
-
-    def claim_elsewhere(self, names: Set[Name]) -> None:
-        """Replaces the claims of other workers."""
-        self._claimed_elsewhere = names
-        self._release_unclaimed_records()
-
-    def claim_here(self, names: Iterable[Name]) -> None:
-        self._claimed_here.update(names)
-
-    def unclaim_here(self, names: Iterable[Name]) -> None:
-        self._claimed_here.difference_update(names)
-        self._release_unclaimed_records()
-
-    def hold_back(self, items: Sequence[Item], names: Sequence[Name]) -> list[int]:
+    def hold_back(self, items: Sequence[Item], names: Sequence[Name], is_claimed: Callable[[Name], bool]) -> list[int]:
         """Holds back the claimed ones of these records, which no thread may have. Returns the indexes of those that may run.
         A claimed record behind one of those waits as usual, until it is the first of its key."""
         runnable: list[int] = []
         may_run: dict[DispatchKey | Item, bool] = {}
         for index, (item, name) in enumerate(zip(items, names, strict=True)):
             key = item.key or item
-            if self._is_claimed(name):
+            if is_claimed(name):
                 if key not in may_run:
                     self._held_back[item] = name
                     self._locked_keys.add(key)
@@ -177,11 +158,8 @@ class Dispatcher:
                 runnable.append(index)
         return runnable
 
-    def _is_claimed(self, name: Name) -> bool:
-        return name in self._claimed_elsewhere or name in self._claimed_here
-
-    def _release_unclaimed_records(self) -> None:
-        for item in [item for item, name in self._held_back.items() if not self._is_claimed(name)]:
+    def release_unclaimed(self, is_claimed: Callable[[Name], bool]) -> None:
+        for item in [item for item, name in self._held_back.items() if not is_claimed(name)]:
             self._release_held_record(item)
 
     def _release_held_record(self, item: Item) -> None:

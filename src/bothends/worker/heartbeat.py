@@ -91,12 +91,10 @@ class Heartbeat:
         for worker in self._workers():
             config = worker.config
             with worker.in_flight_lock as in_flight:
-                duties = in_flight.duties()
-            if duties.leases:
-                keys[config.lease_s][config.number] += duties.leases
-            if duties.effects:
-                calls[config.worker, config.lease_s] += duties.effects
-
+                for lease in in_flight.leases():
+                    keys[config.lease_s][config.number].append(lease)
+                for effect in (effect for work in in_flight.unsettled_work() for effect in work.effects):
+                    calls[config.worker, config.lease_s].append(effect)
         with host.lock:
             withheld = list(host.withheld_keys.values())
 

@@ -41,10 +41,10 @@ class Host(HostState):
         threads have ended, since their leases are renewed until then. Returns whether all of that is done in time."""
         maintenance_thread = self._maintenance_thread
         assert maintenance_thread is not None
-        until_s = time.monotonic() + (timeout_s or _LEAVE_S + _LEAVE_EACH_S * (len(maintenance_thread) - 1))
+        until_s = time.monotonic() + (timeout_s or _LEAVE_S + _LEAVE_EACH_S * (len(maintenance_thread.members) - 1))
         member.is_leaving = True
         self.woken.set()
-        if member.has_left.wait(until_s - time.monotonic()) and not len(maintenance_thread):
+        if member.has_left.wait(until_s - time.monotonic()) and not maintenance_thread.members:
             maintenance_thread.thread.join(max(0.0, until_s - time.monotonic()))
             return not maintenance_thread.thread.is_alive()
         return member.has_left.is_set()

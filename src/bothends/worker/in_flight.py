@@ -38,7 +38,7 @@ from bothends.worker.fetch_limits import FetchedRecords, size_of
 from bothends.worker.outcome_counts import OutcomeCounts
 from bothends.worker.priority_bands import BandedDispatcher
 from bothends.worker.queue_prefetch import QueuePrefetch
-from bothends.worker.work import DispatchKey, Duties, Item, Stall, TimedOut, Work
+from bothends.worker.work import DispatchKey, Item, Stall, TimedOut, Work
 
 __all__ = ["InFlight", "Phase"]
 
@@ -108,7 +108,7 @@ class InFlight:
         self._bands = BandedDispatcher(bands, threads) if bands else None
         self._dispatcher = Dispatcher() if self._bands is None else self._bands
         self._concurrency = AdaptiveConcurrency(coroutines=coroutines, singly=batch_max == 1)
-        self._prefetch = None if soon_s is None else QueuePrefetch(soon_s)
+        self.prefetch = None if soon_s is None else QueuePrefetch(soon_s)
         self._has_backlog = False
         """Whether records waited at the last ``has_lasting_backlog``, and no new ones have found the queue empty since."""
         records_max = 4 * max(batch_max * min(threads, _AHEAD_SLOTS), threads)
@@ -134,6 +134,8 @@ class InFlight:
         self._markers_to_void: list[int] = []
         self._settled: list[Item] = []
         self._leases: dict[OrderingKey, Lease] = {}
+        self._claimed_elsewhere: Set[Name] = frozenset()
+        self._claimed_here: set[Name] = set()
 
     def __len__(self) -> int:
         """Returns the number of records taken in and not acknowledged."""
@@ -249,11 +251,11 @@ class InFlight:
     def count_records_to_fetch(self, now_s: float, *, for_one_thread: bool = False) -> int:
         """Returns how many records the next poll may fetch. Only on queues can that be none."""
         most = self._fetched.max_records_to_poll()
-        if self._prefetch is None:
+        if self.prefetch is None:
             return most
         if self._bands is not None:
             return min(most, sum(self.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread).values()))
-        ahead = self._prefetch.count_messages_to_prefetch(now_s)
+        ahead = self.prefetch.count_messages_to_prefetch(now_s)
         waiting = self._dispatcher.waiting
         idle = len(self._vacant_slots)
         if self._dispatcher.leases:  # threads go from retry to retry, and give a turn only to records that wait here
@@ -266,9 +268,9 @@ class InFlight:
     def count_records_to_fetch_by_band(self, now_s: float, *, for_one_thread: bool = False) -> dict[str, int]:
         """Divides the records to fetch among the queues of bands; is empty for other topics. Lower bands take no room from
         higher ones. One record of each is taken ahead: a queue answers too late for a thread that has just become free."""
-        if self._bands is None or self._prefetch is None:
+        if self._bands is None or self.prefetch is None:
             return {}
-        ahead = self._prefetch.count_messages_to_prefetch(now_s)
+        ahead = self.prefetch.count_messages_to_prefetch(now_s)
         idle = len(self._vacant_slots)
         waiting = 0
         rooms = {}
@@ -279,22 +281,10 @@ class InFlight:
             rooms[topic] = max(min(most, max(wanted, idle - self._bands.count_ready_keys(idle, band + 1))), 0 if own else 1)
         return rooms
 
-    def note_queue_age(self, age_s: float) -> None:
-        if self._prefetch is not None:
-            self._prefetch.note_message_age(age_s)
-
     def find_oldest_band_record(self) -> Record | None:
         """A band that falls behind is seldom taken from, but one of its records is always here. None without bands."""
         heads = () if self._bands is None else (item.record for item in self._bands.first_record_of_each_band())
         return min((one for one in heads if one.timestamp_ms > 0), key=attrgetter("timestamp_ms"), default=None)
-
-    def expects_more(self, now_s: float) -> bool:
-        """Returns whether a queue has a backlog, whose next message has not come yet."""
-        return self._prefetch is not None and self._prefetch.expects_more(now_s)
-
-    def time_to_finish_taken_s(self) -> float:
-        """Returns the time within which the messages that were taken from queues should have begun. 0 if handlers are slow."""
-        return 2 * self._prefetch.soon_s if self._prefetch is not None and self._prefetch.is_quick else 0.0
 
     def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
         """Queues records. Those that have the same of ``keys`` run in order. Drops records of partitions that belong to other
@@ -445,9 +435,9 @@ class InFlight:
         """Notes by which names the inbox knows the records; it knows none without an id. Takes back those that are claimed,
         and later ones of their keys. Returns the indexes of the others."""
         runnable: Sequence[int] = range(len(names))
-        if self._dispatcher.has_claims and self._owns_partitions(work):
+        if (self._claimed_elsewhere or self._claimed_here) and self._owns_partitions(work):
             self._dispatcher.unlock_keys(work)
-            runnable = self._dispatcher.hold_back(work.items, names)
+            runnable = self._dispatcher.hold_back(work.items, names, self._is_claimed)
             names = [names[index] for index in runnable]
             self._assign_records(work, [work.items[index] for index in runnable])
         if has_inbox and _NAMELESS not in names and self._owns_partitions(work):
@@ -517,8 +507,8 @@ class InFlight:
         self.has_news = True
         if not work.items and work.lease is None:  # all of its records were taken back
             return
-        if self._prefetch is not None and work.lease is None:
-            self._prefetch.note_batch(len(done), work.began_s, now_s)
+        if self.prefetch is not None and work.lease is None:
+            self.prefetch.note_batch(len(done), work.began_s, now_s)
         self._concurrency.note_batch(len(work.items), work.began_s, now_s, cpu_s)
         if self._bands is not None:
             self._bands.note_work_time(work, work.began_s, now_s)
@@ -528,7 +518,8 @@ class InFlight:
         if work.transaction is not None and work.transaction.marker.id is not None:
             self._markers_to_void.append(work.transaction.marker.id)
         if not self._owns_partitions(work):
-            self._dispatcher.unclaim_here(work.names)
+            self._claimed_here.difference_update(work.names)
+            self._dispatcher.release_unclaimed(self._is_claimed)
             if len(done) < len(work.items):
                 self._drop_revoked_records()
         if work.lease is not None:
@@ -543,11 +534,8 @@ class InFlight:
 
     def _note_room_for_queue_messages(self, now_s: float) -> None:
         """A queue also withholds a key's next message until this one is acknowledged."""
-        if self._prefetch is not None and (not self._dispatcher.waiting or self.count_records_to_fetch(now_s) > 0):
+        if self.prefetch is not None and (not self._dispatcher.waiting or self.count_records_to_fetch(now_s) > 0):
             self.has_news = self.needs_poll = True
-
-    def begin_connection_wait(self, work: Work, now_s: float) -> None:
-        work.waits_since_s = now_s
 
     def end_connection_wait(self, work: Work, now_s: float) -> None:
         """Ends the wait for a connection, with or without one, and gives the work its time back."""
@@ -579,6 +567,9 @@ class InFlight:
             self.must_rejoin = self.has_news = self.needs_poll = True
         self._server = work.server = server
 
+    def _is_claimed(self, name: Name) -> bool:
+        return name in self._claimed_elsewhere or name in self._claimed_here
+
     def _end_lease(self, lease: Lease) -> None:
         if self._leases.get(lease.key) is lease:  # else the key was leased again since the thread's COMMIT
             del self._leases[lease.key]
@@ -592,7 +583,7 @@ class InFlight:
         self._settled = [item for item in self._settled if self._owned.get(item.partition) == item.assignment]
         for work in self.unsettled_work():
             if not self._owns_partitions(work):
-                self._dispatcher.claim_here(work.names)
+                self._claimed_here.update(work.names)
 
     def _drop_revoked_records(self) -> None:
         """Drops the waiting records whose partition was taken away."""
@@ -634,13 +625,14 @@ class InFlight:
 
     def set_claims_of_others(self, names: Set[Name]) -> None:
         """Notes which messages other workers are running now. Records that were held back for any other message go on."""
-        self._dispatcher.claim_elsewhere(names)
+        self._claimed_elsewhere = names
+        self._dispatcher.release_unclaimed(self._is_claimed)
         self._fetched.claimed = len(names)
         self._note_waiting_work()
 
     def waits_for_other_workers(self) -> bool:
         """Returns whether a record is held back until ``set_claims_of_others`` leaves its message out."""
-        return self._dispatcher.waits_for_other_workers()
+        return not self._claimed_elsewhere.isdisjoint(self._dispatcher.held_back_names())
 
     def has_lasting_backlog(self) -> bool:
         """Returns whether records have waited for a thread all the time since the last call. The backlog of slow handlers
@@ -648,7 +640,7 @@ class InFlight:
         and gets nothing."""
         was, self._has_backlog = self._has_backlog, self._dispatcher.waiting > 0
         is_busy = not self._vacant_slots and (len(self) > 0 or not self._dispatcher.leases)
-        return (was and self._has_backlog) or (self._prefetch is not None and is_busy)
+        return (was and self._has_backlog) or (self.prefetch is not None and is_busy)
 
     def count_keys_to_lease(self) -> int:
         """Returns how many more keys may be leased now."""
@@ -677,10 +669,8 @@ class InFlight:
         markers = [work.transaction.marker.id for work in works if work.transaction is not None]
         return taken + [marker for marker in markers if marker is not None]
 
-    def duties(self) -> Duties:
-        works = self.unsettled_work()
-        return Duties(
-            leases=tuple(self._leases.values()),
-            effects=tuple(effect for work in works for effect in work.effects),
-            stalls=tuple(filter(None, (self._stuck_reason, *(work.stall for work in works)))),
-        )
+    def leases(self) -> tuple[Lease, ...]:
+        return tuple(self._leases.values())
+
+    def stalls(self) -> list[Stall]:
+        return list(filter(None, (self._stuck_reason, *(work.stall for work in self.unsettled_work()))))

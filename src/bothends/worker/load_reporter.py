@@ -14,9 +14,8 @@ import time
 
 from bothends.brokers.log.seat import Seat
 from bothends.stores.groups import Load
-from bothends.worker.host import Host
-from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.in_flight_lock import InFlightLock
+from bothends.worker.in_flight import Phase
+from bothends.worker.shared_state import SharedState
 
 __all__ = ["LoadReporter"]
 
@@ -30,12 +29,9 @@ _CHECK_EVERY_S = 0.2
 class LoadReporter:
     """Checks on the clock thread, so that a delivery costs nothing more. ``Slots`` keeps it ticking while work runs."""
 
-    def __init__(self, in_flight: InFlight, lock: InFlightLock, host: Host) -> None:
-        self.error: Exception | None = None
-        """Why the worker must end. The clock thread goes on for other workers."""
-        self._in_flight = in_flight
-        self._lock = lock
-        self._host = host
+    def __init__(self, shared: SharedState) -> None:
+        self._shared = shared
+        self._host = shared.host
         self._seat: Seat | None = None
         self._load = Load.FREE
         self._busy_until_s = 0.0
@@ -53,16 +49,16 @@ class LoadReporter:
         return self._seat is not None and self._seat.any_is_busy
 
     def _check(self) -> None:
-        if (seat := self._seat) is None or (self._load is Load.FREE and self._in_flight.has_free_slot()):
+        if (seat := self._seat) is None or (self._load is Load.FREE and self._shared.in_flight_lock.in_flight.has_free_slot()):
             return
         try:
             self._report(seat)
         except Exception as error:
-            self.error = self.error or error
+            self._shared.fail(error)
 
     def _report(self, seat: Seat) -> None:
         now_s = time.monotonic()
-        with self._lock as in_flight:
+        with self._shared.in_flight_lock as in_flight:
             if in_flight.phase is not Phase.RUNNING:  # it hands over by itself, and must take no partitions again
                 return
             has_long_runs = now_s - in_flight.latest_begin_s() >= _LONG_RUN_S and not in_flight.needs_partitions()

@@ -85,8 +85,6 @@ class Maintenance:
         self._parking_limit = room
         self.application = application_of(shared.config.consumer)
         self._connection: Connection  # set in ``do_round`` and ``leave``
-        self.error: Exception | None = None
-        """Why the worker must stop. The poll thread reads it."""
         self.is_leaving = False
         """Set by the poll thread, which then waits for ``has_left``."""
         self.has_left = threading.Event()
@@ -273,7 +271,7 @@ class Maintenance:
             self._processed += in_flight.counts.take_processed() or 0
             last_counts = in_flight.counts.take(self.number)
             running = [work.lease for work in in_flight.unsettled_work()]
-            waiting = [lease for lease in in_flight.duties().leases if lease not in running]
+            waiting = [lease for lease in in_flight.leases() if lease not in running]
         try:
             if self._markers_to_void:
                 self._void_start_markers()
@@ -304,7 +302,7 @@ class Maintenance:
     def _report_failure(self, error: Exception, misfit: ConfigError | None) -> None:
         self.stall_detector.reset_stall_timer()
         if misfit is not None:
-            self.error = misfit
+            self.shared.fail(misfit)
         else:
             outages.lost(self._config.store.url, self.stall_detector.outage_reporter, error, refused=is_refusal(error))
 
@@ -351,7 +349,7 @@ class Maintenance:
     def _report_stalls(self, now: float) -> None:
         """Records errors that make neither a retry nor a dead letter, and so would show nowhere in the database."""
         with self._in_flight_lock as in_flight:
-            stalls = in_flight.duties().stalls
+            stalls = in_flight.stalls()
         errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
         self._report_stalls_at = now + (_STALL_S if errors else _STALL_S / 5)
         if errors:
@@ -366,10 +364,8 @@ class Maintenance:
         self._retry_too_new_at = time.monotonic() + _NEWER_S
 
     def _record_topic_ids(self, broker: str, topic_ids: Mapping[str, str]) -> None:
-        connection = self._connection
-        connection.begin()
-        anew = run(self._inbox.reads(self.number, broker, topic_ids), connection)
-        connection.commit()
+        self._connection.begin()
+        anew = self._execute_in_transaction(self._inbox.reads(self.number, broker, topic_ids))
         self._recorded_topic_ids = topic_ids
         for topic in anew:
             _log.error(
@@ -401,7 +397,7 @@ class Maintenance:
         was_busy = self._has_retry_work
         with self._in_flight_lock as in_flight:
             room = in_flight.count_keys_to_lease()
-            self._has_retry_work = bool(in_flight.duties().leases)
+            self._has_retry_work = bool(in_flight.leases())
         # A version that closes a gap makes a key due without a word to this thread.
         has_gaps = config.consumer.sequenced and self._lease_at < math.inf
         must_plan = self._must_plan_job()

@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 
 from bothends.core.thread_context import empty_context
 from bothends.stores import schema
@@ -18,7 +19,7 @@ from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.host_connections import ANSWER_S, Rank
 from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance, poll_interval_s, process_name
-from bothends.worker.redrive_thread import RedriveThread
+from bothends.worker.redrive_thread import execute_redrive_jobs
 
 __all__ = ["MaintenanceThread"]
 
@@ -38,14 +39,14 @@ class MaintenanceThread:
     def __init__(self, host: HostState, first: Maintenance) -> None:
         self._host = host
         self._store = host.store
-        self._members: tuple[Maintenance, ...] = (first,)
+        self.members: tuple[Maintenance, ...] = (first,)
         """Replaced under the host's lock; any thread may read it. It stays empty once it is."""
         self._next_poll_at = self._compare_applications_at = self._busy_until = 0.0
         self._ended = threading.Event()
         """Ends the heartbeat and redrive threads."""
         self._connection = host.connections.borrower(Rank.PROMPT, self._may_wait_for_database)
-        self._heartbeat = Heartbeat(host, lambda: [one.shared for one in self._members if not one.is_leaving], self._ended)
-        self._redrive_thread = RedriveThread(host.store.admin, host.connect, self._ended)
+        self._heartbeat = Heartbeat(host, lambda: [one.shared for one in self.members if not one.is_leaving], self._ended)
+        self._redrive_thread: threading.Thread | None = None
         self.thread = threading.Thread(target=self._run, name="bothends-chores", daemon=True, **empty_context())
 
     def start(self) -> None:
@@ -57,49 +58,46 @@ class MaintenanceThread:
 
     def add_member(self, member: Maintenance) -> bool:
         """Returns False if the threads have ended. Must be called under the host's lock."""
-        self._members += (member,) if self._members else ()
-        return bool(self._members)
-
-    def __len__(self) -> int:
-        return len(self._members)
+        self.members += (member,) if self.members else ()
+        return bool(self.members)
 
     def _may_wait_for_database(self, waited_s: float) -> bool:
-        return waited_s < (_LAST_ANSWER_S if all(one.is_leaving for one in self._members) else ANSWER_S)
+        return waited_s < (_LAST_ANSWER_S if all(one.is_leaving for one in self.members) else ANSWER_S)
 
     def _run(self) -> None:
         try:
             with closing(self._connection):
-                while members := self._members:
+                while members := self.members:
                     self._advance_all_members(members)
         except Exception as error:
             with self._host.lock:
-                members, self._members = self._members, ()
+                members, self.members = self.members, ()
             for member in members:
-                member.error = error
+                member.shared.fail(error)
                 member.has_left.set()
         finally:
             while self._host.withheld_keys:  # they need the heartbeat until their threads end, or the process
                 time.sleep(_LAST_ANSWER_S)
             self._ended.set()
-            self._heartbeat.thread.join(_LAST_ANSWER_S)
-            self._redrive_thread.join(_LAST_ANSWER_S)
+            for thread in filter(None, (self._heartbeat.thread, self._redrive_thread)):
+                thread.join(_LAST_ANSWER_S)
 
     def _advance_all_members(self, members: Sequence[Maintenance]) -> None:
         self._host.woken.clear()
         is_stopping = any(one.is_leaving for one in members)
         for member in members:
             if time.monotonic() >= self._next_poll_at:  # between rounds, so that many slow ones do not delay it
-                self._poll_consumers(self._members)
+                self._poll_consumers(self.members)
             now = time.monotonic()
             self._host.connections.is_busy = is_stopping or now < self._busy_until
             if member.is_leaving:
                 member.leave(self._connection)
                 with self._host.lock:
-                    self._members = tuple(one for one in self._members if one is not member)
+                    self.members = tuple(one for one in self.members if one is not member)
                 member.has_left.set()
             elif member.is_due(now):
                 member.do_round(self._connection)
-        if members is self._members:
+        if members is self.members:
             self._host.woken.wait(max(0.0, min(self._next_poll_at, *[one.due_at for one in members]) - time.monotonic()))
 
     def _poll_consumers(self, members: Sequence[Maintenance]) -> None:
@@ -127,8 +125,11 @@ class MaintenanceThread:
         for member in members:
             if member.apply_poll_result(look.news.get(member.number)):
                 self._busy_until = time.monotonic() + _BUSY_S
-        if look.redrive_due:
-            self._redrive_thread.start()
+        if look.redrive_due and not (self._redrive_thread and self._redrive_thread.is_alive()):
+            execute = partial(execute_redrive_jobs, self._store.admin, self._host.connect, self._ended)
+            thread = threading.Thread(target=execute, name="bothends-redrive", daemon=True, **empty_context())
+            thread.start()
+            self._redrive_thread = thread
 
     def _write_reports(self, members: Sequence[Maintenance]) -> None:
         """Writes the reports of all consumers together. Each consumer's own round writes what these statements leave out."""

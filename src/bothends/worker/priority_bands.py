@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby, islice
 
 from bothends.handling.transactions.crash_suspects import Name
@@ -127,27 +127,15 @@ class BandedDispatcher:
 
     # Claims
 
-    @property
-    def has_claims(self) -> bool:
-        return self._bands[0].has_claims  # each band knows all of them
+    def held_back_names(self) -> Iterable[Name]:
+        return [name for band in self._bands for name in band.held_back_names()]
 
-    def waits_for_other_workers(self) -> bool:
-        return any(band.waits_for_other_workers() for band in self._bands)
+    def hold_back(self, items: Sequence[Item], names: Sequence[Name], is_claimed: Callable[[Name], bool]) -> list[int]:
+        return self._dispatcher_of_records(items).hold_back(items, names, is_claimed)
 
-    def claim_elsewhere(self, names: Set[Name]) -> None:
+    def release_unclaimed(self, is_claimed: Callable[[Name], bool]) -> None:
         for band in self._bands:
-            band.claim_elsewhere(names)
-
-    def claim_here(self, names: Sequence[Name]) -> None:
-        for band in self._bands:
-            band.claim_here(names)
-
-    def unclaim_here(self, names: Sequence[Name]) -> None:
-        for band in self._bands:
-            band.unclaim_here(names)
-
-    def hold_back(self, items: Sequence[Item], names: Sequence[Name]) -> list[int]:
-        return self._dispatcher_of_records(items).hold_back(items, names)
+            band.release_unclaimed(is_claimed)
 
     # Which band
 

@@ -43,6 +43,10 @@ class QueuePrefetch:
         take ahead, and leave no such gaps."""
         return self._had_backlog and now_s < self._slow_ended_s + ANSWER_S
 
+    def time_to_finish_taken_s(self) -> float:
+        """Returns the time within which the messages that were taken should have begun. 0 if handlers are slow."""
+        return 2 * self.soon_s if self.is_quick else 0.0
+
     def note_batch(self, messages: int, began_s: float, now_s: float) -> None:
         self.is_quick = now_s - began_s <= self.soon_s
         if self.is_quick:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterable
-from functools import partial
 from typing import Protocol
 
 from bothends.brokers.log.shared_poller import SharedPoller
@@ -30,7 +29,11 @@ class Member(Protocol):
 
     needs_poll: bool
     on_wake: Callable[[], None] | None
-    error: BaseException | None
+
+    def fail(self, error: BaseException) -> None: ...
+
+    def request_poll(self) -> None:
+        """Sets ``needs_poll``, and calls ``on_wake``."""
 
     def may_stay_with_reader(self) -> bool: ...
 
@@ -55,17 +58,13 @@ class Reader:
         """Polls for the member until it needs a thread of its own, and then calls ``resume``."""
         member.on_wake = self._wake
         if self._poller is not None and subscription is not None:
-            self._poller.watch(subscription, partial(self._note_news, member))
+            self._poller.watch(subscription, member.request_poll)
         with self._lock:
             self._members = self._members | {member: (subscription, resume)}
             was_running, self._is_running = self._is_running, True
         if not was_running:
             threading.Thread(target=self._run, name="bothends-reader", daemon=True, **empty_context()).start()
-        self._note_news(member)
-
-    def _note_news(self, member: Member) -> None:
-        member.needs_poll = True
-        self._wake()
+        member.request_poll()
 
     def _wake(self) -> None:
         if not self._woken.is_set():
@@ -86,7 +85,7 @@ class Reader:
                     self._poll(due)
                 except Exception as error:
                     for member in due:
-                        member.error = error
+                        member.fail(error)
                     self._release(due)
 
     def _has_members(self) -> bool:

@@ -16,7 +16,7 @@ from bothends.worker.suspect_isolation import SuspectIsolation
 __all__ = ["SharedState"]
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, slots=True)
 class SharedState:
     config: ConsumerConfig
     """Frozen, but for ``suspects`` (the maintenance thread loads them, handler threads settle them) and ``pace`` (estimates of
@@ -33,6 +33,11 @@ class SharedState:
     host: HostState
     wake: threading.Event = field(default_factory=threading.Event)
     deadlocks: DeadlockRate = field(default_factory=DeadlockRate)
+    error: BaseException | None = None
+
+    def fail(self, error: BaseException) -> None:
+        """Ends the worker, whose poll thread raises the first error. Threads that serve other workers too can then go on."""
+        self.error = self.error or error
 
     def wake_maintenance(self) -> None:
         """Any thread may call this when messages were parked or partitions assigned."""

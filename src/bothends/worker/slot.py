@@ -136,7 +136,7 @@ class Slot:
 
     def abandon(self) -> None:
         """Lets other runs have the connection and the isolation of this one, whose work was taken."""
-        self.permit.end_shared_run()
+        self.permit.isolation.end_run(self.permit)
         self.borrower.write_off()
 
     # Waiting
@@ -260,13 +260,13 @@ class Slot:
     def _execute_unless_suspect_runs(self, transaction: Batch | KeyRetry) -> Waits[None]:
         """Executes the transaction's commands, as soon as no crash suspect is exclusive."""
         try:
-            while not self.permit.begin_shared_run(self.wake):
+            while not self.permit.isolation.begin_shared_run(self.permit, self.wake):
                 if not self.permit.may_commit():
                     raise Released("the partition was given up, or the process is stopping")
                 yield Wait(_CHECK_EVERY_S)
             yield transaction.commands()
         finally:
-            self.permit.end_shared_run()
+            self.permit.isolation.end_run(self.permit)
 
     def _may_retry(self) -> bool:
         with self._in_flight_lock as in_flight:

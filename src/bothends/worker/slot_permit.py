@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack
 
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.permit import Permit
@@ -43,9 +43,9 @@ class SlotPermit(Permit):
         self._lock = shared.host.lock.plain
         self._config = shared.config
         self._while_waiting = meanwhile
-        self._is_in_user_code = False
+        self.is_in_user_code = False
         # Replies are never shut out, since the exclusive run may be waiting for one.
-        self._isolation = SuspectIsolation() if shared.config.consumer.built_in else shared.isolation
+        self.isolation = SuspectIsolation() if shared.config.consumer.built_in else shared.isolation
 
     # The connection
 
@@ -69,7 +69,7 @@ class SlotPermit(Permit):
             in_flight.note_server(self.work, server, self._shared.host.lender.first_server)
             if self.work.effects:  # the outcome of a call is stored in any case
                 return
-            if self._is_in_user_code and self.work.void is not None:  # its next call would be out of order
+            if self.is_in_user_code and self.work.void is not None:  # its next call would be out of order
                 raise StoreUnavailable(self.work.void)
             if could_commit and not in_flight.may_commit(self.work):
                 raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
@@ -77,21 +77,6 @@ class SlotPermit(Permit):
     def disconnected(self) -> None:
         with self._in_flight_lock:
             self.work.session = None
-
-    @contextmanager
-    def waiting(self) -> Iterator[None]:
-        """Surrounds the time until the runner has a connection."""
-        work = self.work
-        since_s = time.monotonic()
-        with self._in_flight_lock as in_flight:
-            in_flight.begin_connection_wait(work, since_s)
-        try:
-            yield
-        finally:
-            with self._in_flight_lock as in_flight:
-                in_flight.end_connection_wait(work, time.monotonic())
-            if self._is_in_user_code:
-                deadline.postpone(work, time.monotonic() - since_s)
 
     def allowed_wait_s(self, waited_s: float) -> float:
         """Returns for how long the runner may wait for a connection before it asks again. Raises Released or
@@ -111,12 +96,9 @@ class SlotPermit(Permit):
         return self._config.consumer.is_async and work.begun and work.lease is None and not work.effects
 
     def _attach_to_guard(self, guard: Guard) -> None:
-        guard.revoked = self._is_work_taken
+        guard.revoked = lambda: self.work.taken
         guard.may_wait = self._may_wait_for_database
         guard.work_while_waiting = self._while_waiting
-
-    def _is_work_taken(self) -> bool:
-        return self.work.taken
 
     def _may_wait_for_database(self, silent_s: float) -> bool:
         is_halted = self._in_flight.phase is Phase.HALTED
@@ -147,13 +129,13 @@ class SlotPermit(Permit):
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler if culprits else None)  # a coroutine has none
         with self._lock:
-            self._is_in_user_code = self._in_flight.enter(self.work, culprits, due_s)
-        if self._is_in_user_code:
+            self.is_in_user_code = self._in_flight.enter(self.work, culprits, due_s)
+        if self.is_in_user_code:
             deadline.enter(self.work, due_s)
-        return self._is_in_user_code
+        return self.is_in_user_code
 
     def leave(self) -> bool:
-        self._is_in_user_code = False
+        self.is_in_user_code = False
         deadline.leave(self.work)
         with self._lock:
             return self._in_flight.leave(self.work)
@@ -184,21 +166,13 @@ class SlotPermit(Permit):
 
     # Crash suspects
 
-    def begin_shared_run(self, wake: Callable[[], object]) -> bool:
-        """Is like ``SuspectIsolation.begin_shared_run``, and must precede the slot's transactions."""
-        return self._isolation.begin_shared_run(self, wake)
-
-    def end_shared_run(self) -> None:
-        """The clock thread calls this too, when it abandons the thread."""
-        self._isolation.end_run(self)
-
     def exclude(self, wanted: Exclusive) -> Turn:
-        return (
-            Turn.SHARED if self._config.consumer.built_in else self._isolation.request_exclusive_run(self, whole=wanted.whole)
-        )
+        if self._config.consumer.built_in:
+            return Turn.SHARED
+        return self.isolation.request_exclusive_run(self, whole=wanted.whole)
 
     def lapse_later(self, lapse: Lapse) -> None:
-        self._isolation.schedule_lapse(self, self._shared, lapse)
+        self.isolation.schedule_lapse(self, self._shared, lapse)
 
     def share(self) -> None:
-        self._isolation.make_run_shared(self)
+        self.isolation.make_run_shared(self)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from threading import Event, get_ident
 
-from bothends.core.connection_loans import WITH_DJANGO, Loan
+from bothends.core.connection_loans import Loan
 from bothends.handling.transactions.commands import Abandoned
 from bothends.handling.transactions.delivery import log_fields
 from bothends.stores.steps import drive
@@ -42,8 +42,6 @@ class Slots:
 
     def __init__(self, shared: SharedState, retire_process: Callable[[], bool] | None, wake_poller: Callable[[], None]) -> None:
         consumer = shared.config.consumer
-        self.error: BaseException | None = None
-        """Why some work has neither ended nor goes on. The worker must end then, or the work's keys would wait for ever."""
         self.late_threads = LateThreads(shared, retire_process)
         self.have_ended = Event()
         """Is set when the worker stops, and no work runs."""
@@ -65,15 +63,15 @@ class Slots:
         """``connections`` is the setting."""
         config = self._shared.config
         consumer = config.consumer
-        self._host.lender.add_worker(consumer, connections, 1 if consumer.service.orm is None else WITH_DJANGO)
-        connects = consumer.topics and config.store.dialect.has_server and self._host.lender.is_first_of_kind(self._kind)
+        earlier = self._host.lender.add_worker(consumer, connections)
+        is_first = not any(one.topics and connection_kind_of(one) == self._kind for one in earlier)
         with self._shared.in_flight_lock as in_flight:
             self._shared.in_flight_lock.on_news = self._react_to_news
             self._host.clock_thread.add(self._check, self._host.clock)
             for pool in {self._threads, self._host.threads}:
                 pool.count_workers(1)
             in_flight.has_news = True
-            if connects:
+            if consumer.topics and config.store.dialect.has_server and is_first:
                 self._start(slot := Slot(self._shared, -1), slot.connect(), self._host.threads)
 
     def halt(self) -> None:
@@ -98,8 +96,8 @@ class Slots:
             self._host.clock_thread.check_by(0.0)
         try:
             self._start_ready_work(in_flight)
-        except Exception as error:  # any thread may be here, and must go on with its own job
-            self.error = self.error or error
+        except Exception as error:
+            self._shared.fail(error)
         if self._running:
             self._host.clock_thread.check_by(
                 min((now_s := time.monotonic()) + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s))
@@ -140,7 +138,7 @@ class Slots:
         try:
             slot.settle(self._in_flight)
         except Exception as error:
-            self.error = self.error or error
+            self._shared.fail(error)
         self._react_to_news()
 
     def _take_over(self, late: Sequence[TimedOut]) -> None:
@@ -177,7 +175,7 @@ class Slots:
         if isinstance(error, Abandoned):
             _log.debug("abandoned_handler_returned", consumer=self._shared.group)
         else:
-            self.error = self.error or error
+            self._shared.fail(error)
         with self._host.lock:
             self.late_threads.note_ended(slot)
             self._finish(slot)
@@ -198,7 +196,7 @@ class Slots:
             if late_threads.by_slot or late_threads.problem:
                 late_threads.check()
         except Exception as error:
-            self.error = self.error or error
+            self._shared.fail(error)
 
     def _log_timeout_before(self, steps: Waits[None], late: TimedOut, abandoned: int) -> Waits[None]:
         """Logs on the new thread. A log handler may block, and the clock thread serves all consumers."""

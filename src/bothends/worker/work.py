@@ -19,7 +19,7 @@ from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import Lease
 from bothends.stores.rows import EffectKey
 
-__all__ = ["DispatchKey", "Duties", "Item", "Stall", "TimedOut", "Work"]
+__all__ = ["DispatchKey", "Item", "Stall", "TimedOut", "Work"]
 
 DispatchKey = tuple[str, bytes]
 """(topic, key). Messages of a partition that have the same value must run in order."""
@@ -86,11 +86,3 @@ class TimedOut(NamedTuple):
     work: Work
     culprits: Sequence[Delivery]
     session: Session | None
-
-
-class Duties(NamedTuple):
-    """What the host's threads must renew or report, as of one moment."""
-
-    leases: tuple[Lease, ...]
-    effects: tuple[EffectKey, ...]
-    stalls: tuple[Stall, ...]

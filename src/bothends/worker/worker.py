@@ -105,15 +105,14 @@ class Worker:
     has_handed_over = False
     """Whether it stops, and another process may join its group under its name."""
     needs_poll = False
-    """Whether it must poll without waiting. Whoever sets it calls ``on_wake``."""
+    """Whether it must poll without waiting."""
     on_wake: Callable[[], None] | None = None
-    error: BaseException | None = None
-    """What has failed on the reader."""
     _registration: Registration
-    """Set in ``_start_threads``, like the next three."""
+    """Set in ``_start_threads``, like the next four."""
     _shared: SharedState
     _maintenance: Maintenance
     _slots: Slots
+    _load_reporter: LoadReporter
 
     def __init__(
         self,
@@ -141,8 +140,6 @@ class Worker:
         succeeds: bool = False,
         upgrade: MakeUpgrade | None = None,
     ) -> None:
-        self._make_upgrade = upgrade
-        self._is_successor = succeeds
         self._is_retiring = False
         self._has_stop_timeout_begun = False
         self.consumer = consumer
@@ -156,10 +153,16 @@ class Worker:
         self._lease_s = lease_s
         self._retire_process = retire_process
         self.by_message = by_message
-        self._adopt = adopt
-        self._transaction_s = transaction_s
-        self._services = services
-        self._timed = timed
+        self._register = partial(
+            register,
+            prefix=prefix,
+            adopt=adopt,
+            services=services,
+            connect=self.host.connect,
+            succeeds=succeeds,
+            make_upgrade=upgrade,
+        )
+        self._batch_sizer = BatchSizer(transaction_s, timed=timed)
         self._broker_id = ""
         self._topic_ids: dict[str, str] = {}
         self._registry = _make_registry(consumer, registry_url)
@@ -175,7 +178,6 @@ class Worker:
         slot_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         self._in_flight = _make_in_flight(consumer, broker, slot_count, transaction_s, reads_queues)
         self.in_flight_lock = InFlightLock(self._in_flight, self.host.lock)
-        self._load_reporter = LoadReporter(self._in_flight, self.in_flight_lock, self.host)
         self._has_key_function = consumer.format is not None and consumer.format.key is not None
         self._stop = threading.Event()
         self._subscription: Subscription | None = None
@@ -206,20 +208,7 @@ class Worker:
     def _register_and_consume(self, ready: threading.Event, stop_timeout_s: float) -> Iterator[Suspension]:
         check_configuration(self.consumer, self.broker, self._registry, has_loop=self._loop is not None)
         registration = self._retry_until_servers_answer(
-            partial(
-                register,
-                self.consumer,
-                self.store,
-                self.broker,
-                prefix=self._prefix,
-                adopt=self._adopt,
-                services=self._services,
-                go_on=self._count_loop_and_continue,
-                connect=self.host.connect,
-                succeeds=self._is_successor,
-                make_upgrade=self._make_upgrade,
-            ),
-            self.store.url,
+            partial(self._register, self.consumer, self.store, self.broker, go_on=self._count_loop_and_continue), self.store.url
         )
         if registration is None:
             return
@@ -320,7 +309,7 @@ class Worker:
             by_message=self.by_message,
             former_id_name=None if inherited is None else inherited.id_name(row.group),
             prefix=self._prefix,
-            batch_sizer=BatchSizer(self._transaction_s, timed=self._timed),
+            batch_sizer=self._batch_sizer,
             registry=self._registry,
             pipeline=self.store.dialect.pipelines,
             on_queues=not self.broker.features.positions,
@@ -333,7 +322,8 @@ class Worker:
         self._shared = SharedState(
             config, self.group, self.in_flight_lock, self._isolation, self._loop, self._resources, self._observe, self.host
         )
-        self._slots = Slots(self._shared, self._retire_process, self._wake_poller)
+        self._slots = Slots(self._shared, self._retire_process, self.request_poll)
+        self._load_reporter = LoadReporter(self._shared)
         self._maintenance = Maintenance(self._shared, self._parking_limit)
         with self.in_flight_lock as in_flight:
             in_flight.pause("operator", row.paused)
@@ -414,10 +404,10 @@ class Worker:
             self._denied_until = None
             outages.back(self.broker.url, self.group)
         self.take_records(records)
-        if records and isinstance(subscription, QueueSubscription):
+        if records and isinstance(subscription, QueueSubscription) and (prefetch := self._in_flight.prefetch) is not None:
             sent_ms = records[-1].timestamp_ms
             with self.in_flight_lock as in_flight:
-                in_flight.note_queue_age(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
+                prefetch.note_message_age(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
                 oldest = in_flight.find_oldest_band_record() or records[0]
             self._maintenance.stall_detector.note_queue_message_age(oldest, subscription.state(oldest.origin.topic))
 
@@ -451,10 +441,13 @@ class Worker:
 
     def may_stay_with_reader(self) -> bool:
         subscription = cast(LogSubscription | None, self._subscription)
-        has_trouble = self._in_flight.must_rejoin or self._slots.error or self._maintenance.error or self._load_reporter.error
+        has_trouble = self._in_flight.must_rejoin or self._shared.error is not None
         return self._count_loop_and_continue() and not has_trouble and (subscription is None or bool(subscription.poller()))
 
-    def _wake_poller(self) -> None:
+    def fail(self, error: BaseException) -> None:
+        self._shared.fail(error)
+
+    def request_poll(self) -> None:
         self.needs_poll = True
         if (on_wake := self.on_wake) is not None:
             on_wake()
@@ -468,7 +461,7 @@ class Worker:
         with self.in_flight_lock as in_flight:
             if not in_flight.is_idle():
                 return
-            is_between = in_flight.expects_more(time.monotonic())
+            is_between = in_flight.prefetch is not None and in_flight.prefetch.expects_more(time.monotonic())
             self.idle_loop_count += in_flight.is_reading() and not is_between
             reads = bool(in_flight.partitions) or self.consumer.schedule is not None
         if reads and not is_between:
@@ -495,8 +488,8 @@ class Worker:
         return None if key is None else (record.origin.topic, queue_key(key))
 
     def _raise_error_of_other_threads(self) -> None:
-        if (error := self.error or self._slots.error or self._maintenance.error or self._load_reporter.error) is not None:
-            raise error
+        if self._shared.error is not None:
+            raise self._shared.error
 
     def _rejoin_after_error(self, error: PublishError) -> None:
         """Joins the group again after the broker took this member for dead, or the client broke. Messages in flight are
@@ -562,13 +555,13 @@ class Worker:
         up a delivery. Returns the seconds that this took."""
         subscription = self._subscription
         began_s = time.monotonic()
-        if not isinstance(subscription, QueueSubscription):
+        if not isinstance(subscription, QueueSubscription) or (prefetch := self._in_flight.prefetch) is None:
             return 0.0
         subscription.stop_taking()
         most_s = _FINISHING_SHARE * stop_timeout_s
         while self._subscription is subscription:
             with self.in_flight_lock as in_flight:
-                if time.monotonic() - began_s >= min(most_s, in_flight.time_to_finish_taken_s()):
+                if time.monotonic() - began_s >= min(most_s, prefetch.time_to_finish_taken_s()):
                     break
                 was_empty = not len(in_flight)
             self._poll_once()

@@ -86,6 +86,7 @@ class SharedPoller:
         """The conditions of the threads that have positions to store, and were not told yet."""
         self._notified_at = -math.inf
         self._lock = threading.Lock()
+        """Guards the last two fields, since each host of the process has a reader of its own."""
 
     def watch(self, subscription: _Subscription, on_news: Callable[[], None] | None) -> None:
         """Calls ``on_news`` whenever a partition that is not paused may have records, and at once if one may have now. Any

@@ -70,8 +70,8 @@ class Runner(RunnerCore[Connection]):
         guard.note_thread()
 
     def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
-        """Calls a handler. Python cannot end a thread, so the poll thread watches the time, and ``leave`` tells whether it
-        was first."""
+        """Calls a handler. Python cannot end a thread, so the clock thread watches the time, and ``leave`` tells which of
+        them was first."""
         run_in_context = create_run_context(self.group, culprits).run
         if not self.permit.enter(culprits):
             raise Released("the process is stopping, or too many handlers are stuck")
