@@ -23,7 +23,7 @@ def test_four_stuck_handlers_do_not_end_the_applications_process(site: Site) -> 
     [problem] = site.until(application.problems)
     assert "shop.sync" in problem
     assert "stuck" in problem
-    assert "too_many_handlers_stuck" in site.output()
+    site.until(lambda: "too_many_handlers_stuck" in site.output())  # another thread logs it
     site.send("sync", id="next")
     site.open_gates(*stuck)
     effects, dead = site.settled(5)
