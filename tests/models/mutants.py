@@ -25,7 +25,7 @@ from bothends.worker.in_flight import InFlight
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
 
-__all__ = ["OF_HANDOVERS", "OF_HISTORIES", "OF_LOANS", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
+__all__ = ["OF_HANDOVERS", "OF_HISTORIES", "OF_LOANS", "OF_LOST_ANSWERS", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
 
 
 def _never(plain: Any) -> Any:
@@ -191,9 +191,10 @@ OF_WORKERS = [
         "the key is never freed",
         "an effect's result is not kept",
         "an effect is not recorded before the call",
-        "an unknown effect is called again unasked",
         "an effect's key is made anew",
         "the position is stored when records are handed out",
         "the position is stored before anything is done",
     ),
 ]
+
+OF_LOST_ANSWERS = _the_explorers("an unknown effect is called again unasked")

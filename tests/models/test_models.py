@@ -11,7 +11,7 @@ from tests.models.lending import Loans
 from tests.models.relays import Relays, RelaysOnPostgresql
 from tests.models.resends import Resends
 from tests.models.running import settings_for
-from tests.models.workers import Workers
+from tests.models.workers import LostAnswers, Workers
 
 
 def test_each_message_in_flight_has_one_thread() -> None:
@@ -32,6 +32,10 @@ def test_relays_keep_what_they_publish_and_no_resent_event_can_run_late() -> Non
 
 def test_several_workers_keep_the_promises() -> None:
     run_state_machine_as_test(Workers, settings=settings_for(50))
+
+
+def test_workers_keep_them_when_the_answers_to_their_calls_are_lost() -> None:
+    run_state_machine_as_test(LostAnswers, settings=settings_for(5))
 
 
 def test_several_relays_keep_them_on_postgresql(postgresql_url: str) -> None:

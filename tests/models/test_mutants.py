@@ -12,18 +12,24 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from tests.explorer.mutants import Mutant
 from tests.models.lending import Loans
-from tests.models.mutants import OF_LOANS, OF_RELAYS, OF_RESENDS, OF_WORKERS
+from tests.models.mutants import OF_LOANS, OF_LOST_ANSWERS, OF_RELAYS, OF_RESENDS, OF_WORKERS
 from tests.models.relays import Relays
 from tests.models.resends import Resends
 from tests.models.running import settings_for
-from tests.models.workers import Workers
+from tests.models.workers import LostAnswers, Workers
 
 
 @pytest.mark.parametrize(
     ("machine", "mutant"),
     [
         (machine, mutant)
-        for machine, some in ((Relays, OF_RELAYS), (Resends, OF_RESENDS), (Workers, OF_WORKERS), (Loans, OF_LOANS))
+        for machine, some in (
+            (Relays, OF_RELAYS),
+            (Resends, OF_RESENDS),
+            (Workers, OF_WORKERS),
+            (LostAnswers, OF_LOST_ANSWERS),
+            (Loans, OF_LOANS),
+        )
         for mutant in some
     ],
     ids=lambda value: str(value) if isinstance(value, Mutant) else value.__name__,

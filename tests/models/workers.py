@@ -406,6 +406,15 @@ class Workers(Several):
         return f"{missing}; parked {parked}; {waiting}; {lag} to come; conflicts {self.conflicts - conflicts}; {open_}"
 
 
+class LostAnswers(Workers):
+    """Begins where the bank's answers are lost and no call may be repeated. A search of ``Workers`` seldom gets there."""
+
+    @initialize(seed=st.integers(0, 2**16), workers=st.integers(1, PROCESSES_MAX), events=adds)
+    def begin(self, seed: int, workers: int, events: Any) -> None:
+        super().begin(seed, "hold", 1, 1, workers, "hold", events)
+        self.outside.answer = "lost after"
+
+
 def _id_of(record: Record) -> str:
     assert record.origin.topic == TOPIC
     return f"e{number_of(record.value)}"
