@@ -195,8 +195,8 @@ Only the first row starts its orders as DBOS does. Its aim is 1.5 times DBOS's r
 
 DBOS calls its steps as functions, each in a datasource's transaction; the last row has plain steps on psycopg. Tuned, four
 threads call the workflow, at READ COMMITTED. A saga sends each step as a command, which another service could receive: seven
-messages pass outbox, broker and inbox for one order. Busy consumers of one process wait for the interpreter, which makes their
-transactions small. So tuned, the three receivers have `concurrency=1`, and `transaction_s` is 0.5.
+messages pass outbox, broker and inbox for one order. Tuned, the three
+receivers have `concurrency=1`, and `transaction_s` is 0.5.
 """,
     "tasks": """\
 ## Django's tasks, beside task queues

@@ -25,9 +25,10 @@ if TYPE_CHECKING:
     from bothends.worker.hooks import Upgrade
     from bothends.worker.host import Host
 
-__all__ = ["WorkerThreads", "import_features", "relay_hooks", "status_hooks", "upgrade"]
+__all__ = ["WorkerThreads", "choose_transaction_s", "import_features", "relay_hooks", "status_hooks", "upgrade"]
 
 _Threads: TypeAlias = "dict[str, Verifier | DeadlineThread]"
+_SAGA_TRANSACTION_S = 0.2
 
 
 def import_features() -> None:
@@ -57,6 +58,12 @@ def upgrade(consumer: Consumer, name: str, row: Recorded, store: Store, connecti
     from bothends.legacy.carry_over import CarryOver
 
     return CarryOver(consumer, name, row, store, connection, broker)
+
+
+def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> float:
+    """The ``transaction_s`` of a ``Worker``. A saga's transaction locks only its instances, so it can be long. Larger batches
+    of a saga also make those of its receivers larger."""
+    return max(setting, _SAGA_TRANSACTION_S) if consumer.saga is not None and store.dialect.many_writers else setting
 
 
 class WorkerThreads:

@@ -205,7 +205,8 @@ class Settings:
         0.05,
         "How long a transaction with several messages of a consumer may take. A worker measures its handlers "
         "and gives a transaction as many messages as fit, at most `batch_max`; a message that takes longer has a "
-        "transaction of its own. Shorter: locks are held for less time. Longer: fewer commits.",
+        "transaction of its own. Shorter: locks are held for less time. Longer: fewer commits. On PostgreSQL, a saga's "
+        "own transactions get at least 0.2 seconds.",
         unit="seconds",
         low=0.001,
         high=60,

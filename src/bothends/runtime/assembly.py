@@ -305,7 +305,7 @@ class Assembly:
             registry_url=settings.registry_url,
             adopt=bool(task.get("adopt")),
             room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),
-            transaction_s=settings.transaction_s,
+            transaction_s=wiring.choose_transaction_s(consumer, store, settings.transaction_s),
             connections=settings.connections,
             services=[service.name for service in self._app.services],
             timed=timed,
