@@ -112,7 +112,8 @@ it is a coroutine that first makes one `ctx.once`. bothends has PostgreSQL as th
 
 The figures are for one delivery, from {rounds} rounds. The server's time is that of the worker's sessions. Producers and relays
 are not counted. The task queues have no inbox. The hand-written loop has an inbox and the same round trips as bothends, but no
-retries, timeouts or second worker.
+retries, timeouts or second worker. The rows are measured minutes apart, in which a shared machine can change its speed by a
+factor of two. Only the ratios in the next section are from turns that alternate.
 
 | | Worker's processor time, ms | Server's, ms | Statements | Context switches | Threads |
 |---|---|---|---|---|---|
@@ -136,6 +137,9 @@ retries, timeouts or second worker.
 | bothends, simultaneous, beside {busy_loops} busy loops | {plain_busy_worker_ms}, or {plain_busy_over_quiet} times the first \
 row | – | – | – | – |
 | bothends with {many_consumers} consumers | – | – | – | – | {many_consumers_threads} |
+
+Most of the worker's time is the Python of the handler's transaction: the inbox, the start marker and the checks on the connection.
+Simultaneous messages run on eight threads, which take the interpreter from each other at each call of the database driver.
 
 ## Against version {against}
 
@@ -195,8 +199,8 @@ Only the first row starts its orders as DBOS does. Its aim is 1.5 times DBOS's r
 
 DBOS calls its steps as functions, each in a datasource's transaction; the last row has plain steps on psycopg. Tuned, four
 threads call the workflow, at READ COMMITTED. A saga sends each step as a command, which another service could receive: seven
-messages pass outbox, broker and inbox for one order. Tuned, the three
-receivers have `concurrency=1`, and `transaction_s` is 0.5.
+messages pass outbox, broker and inbox for one order. Tuned, the three receivers have
+`concurrency=1`, and `transaction_s` is 0.5.
 """,
     "tasks": """\
 ## Django's tasks, beside task queues
