@@ -138,7 +138,7 @@ factor of two. Only the ratios in the next section are from turns that alternate
 row | – | – | – | – |
 | bothends with {many_consumers} consumers | – | – | – | – | {many_consumers_threads} |
 
-Most of the worker's time is the Python of the handler's transaction: the inbox, the start marker and the checks on the connection.
+Most of the worker's time is the Python of the handler's transaction: the inbox, the start marker and the guards.
 Simultaneous messages run on eight threads, which take the interpreter from each other at each call of the database driver.
 
 ## Against version {against}
