@@ -104,7 +104,7 @@ def test_a_stop_succeeds_without_a_helper_that_is_past_its_own_timeout() -> None
         ready.set()
         let_go.wait(2 * HANG_S)
 
-    helper = Component("silent broker", run, helps=True, stop_timeout_s=lambda: 0.0)
+    helper = Component("silent broker", run, helps=True, join_timeout_s=lambda: 0.0)
     assert started(works(), helper).stop(4 * HANG_S)
     assert not helper.ended
     let_go.set()

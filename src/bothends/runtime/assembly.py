@@ -322,7 +322,7 @@ class Assembly:
         url = need_broker(settings)
         open_own = None if self._shared_broker(settings) else partial(open_broker, url)
         threads = self._feature_threads.add(worker, url, open_own, create_queues=settings.create_topics)
-        helpers = [Component(name, one.run, helps=True, stop_timeout_s=one.stop_timeout_s) for name, one in threads.items()]
+        helpers = [Component(name, one.run, helps=True, join_timeout_s=one.join_timeout_s) for name, one in threads.items()]
         return [component, *helpers]
 
     def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[Component]:

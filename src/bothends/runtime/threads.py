@@ -45,7 +45,7 @@ class Component:
     """Whether it only helps the others. The process ends when only helpers are left."""
     problem: Callable[[], str | None] = lambda: None
     """Returns why it does no work although it runs."""
-    stop_timeout_s: Callable[[], float] | None = None
+    join_timeout_s: Callable[[], float] | None = None
     """Is given for a helper that the process can end without. Returns how long a stop waits for it."""
     ready: threading.Event = field(default_factory=threading.Event)
     error: BaseException | None = None
@@ -143,6 +143,6 @@ class ComponentThreads:
         self.stop_event.set()
         began_s = time.monotonic()
         for component in self.components:
-            limit_s = timeout_s if component.stop_timeout_s is None else min(timeout_s, component.stop_timeout_s())
+            limit_s = timeout_s if component.join_timeout_s is None else min(timeout_s, component.join_timeout_s())
             component.has_ended.wait(max(0.0, began_s + limit_s - time.monotonic()))
-        return all(component.ended or component.stop_timeout_s is not None for component in self.components)
+        return all(component.ended or component.join_timeout_s is not None for component in self.components)

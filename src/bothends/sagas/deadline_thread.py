@@ -79,7 +79,7 @@ class DeadlineThread:
         self._watches: dict[int, _Watch] = {}
         self._warn_at = 0.0
 
-    def stop_timeout_s(self) -> float:
+    def join_timeout_s(self) -> float:
         """Returns how long a stop should wait for ``run``, which a silent broker can block."""
         return _CLOSE_S
 

@@ -63,7 +63,7 @@ class Verifier:
         """Must be called before ``run``."""
         self._readers.append(ManifestReader(worker, create=create))
 
-    def stop_timeout_s(self) -> float:
+    def join_timeout_s(self) -> float:
         """Returns how long a stop should wait for ``run``, which a silent broker can block."""
         return _CLOSE_S if self._active_readers() else _POLL_S
 

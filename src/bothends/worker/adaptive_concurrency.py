@@ -17,8 +17,9 @@ sooner, since a change between them costs less."""
 _CPU_BOUND_UNBATCHED = 0.75
 """The same where each message has a transaction of its own. Its thread waits for three more answers, one of them from the disk,
 and those are long enough for others to use."""
-_PROCESS_CPU_BOUND, _CPU_BOUND_IN_A_BUSY_PROCESS = 0.6, 0.1
-"""A thread also waits for those of other consumers. So while the whole process uses the first share, the second is enough."""
+_PROCESS_CPU_BOUND = 0.6
+_CPU_BOUND_IN_A_BUSY_PROCESS = 0.1
+"""Replaces ``_CPU_BOUND`` while the process uses ``_PROCESS_CPU_BOUND``, since a thread then waits for other consumers too."""
 _WINDOW_S, _WINDOW_MAX_S = 0.2, 6.4
 """Seconds between decisions. The time with all threads doubles whenever one alone has waited again."""
 _DIPS, _DIPS_AFTER_SLOWDOWN = 5, 32
@@ -46,9 +47,10 @@ class AdaptiveConcurrency:
         self._tolerated_dips = 0
         """Decisions at which one thread may still stay alone with half the share."""
         self._decided_at_s: float | None = None
-        """When the last decision was made. The next three count from then, and the fourth is the process's total by then."""
-        self._messages = 0
-        self._busy_s = self._cpu_s = self._process_cpu_s = 0.0
+        self._process_cpu_s = 0.0
+        """The processor time that the process had used at the last decision."""
+        self._messages, self._busy_s, self._cpu_s = 0, 0.0, 0.0
+        """Totals of the batches since the last decision."""
 
     def note_batch(self, messages: int, began_s: float, now_s: float, cpu_s: float, process_cpu_s: float = 0.0) -> None:
         """Notes a batch for which its thread has used the processor for ``cpu_s``, and the process's total so far."""
@@ -68,8 +70,7 @@ class AdaptiveConcurrency:
         is_busy = process_cpu_s - self._process_cpu_s >= _PROCESS_CPU_BOUND * (now_s - self._decided_at_s)
         self._choose_thread_count(self._messages / seconds, self._cpu_s / seconds, is_busy and self._gains_from_batches)
         self._decided_at_s, self._process_cpu_s = now_s, process_cpu_s
-        self._messages = 0
-        self._busy_s = self._cpu_s = 0.0
+        self._messages, self._busy_s, self._cpu_s = 0, 0.0, 0.0
 
     def _choose_thread_count(self, per_s: float, share: float, is_process_busy: bool) -> None:
         bound = _CPU_BOUND_IN_A_BUSY_PROCESS if is_process_busy else self._cpu_bound_share

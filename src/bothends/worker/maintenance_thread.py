@@ -19,7 +19,7 @@ from bothends.worker.heartbeat import Heartbeat
 from bothends.worker.host_connections import ANSWER_S, Rank
 from bothends.worker.host_state import HostState
 from bothends.worker.maintenance import Maintenance, poll_interval_s, process_name
-from bothends.worker.redrive_thread import execute_redrive_jobs
+from bothends.worker.redrive_executor import execute_redrive_jobs
 
 __all__ = ["MaintenanceThread"]
 

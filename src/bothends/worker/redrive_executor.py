@@ -1,4 +1,4 @@
-"""Executes redrive jobs on a separate thread, so they never delay leases. The thread exists only while a job does."""
+"""Executes redrive jobs. The maintenance thread starts a separate thread for this, so that they never delay leases."""
 
 from __future__ import annotations
 
