@@ -192,7 +192,6 @@ class Simulation:
         for owner, name, value in (
             (time, "sleep", self.wait),
             (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
-            (time, "process_time", lambda: self._computing * self.clock.passed_s),
             (time, "thread_time", lambda: self._computing * self.clock.passed_s),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
             (thread_pool, "threading", Threading),

@@ -240,7 +240,7 @@ def test_the_services_of_one_database_share_a_host(pg_database: str, monkeypatch
             threads.start()
             try:
                 await asyncio.to_thread(until, lambda: threads.is_ready() and min(purges.values(), default=0) > 1)
-                return most[0], Counter(thread.name for thread in threading.enumerate())
+                return most[0], Counter(thread.name.split()[0] for thread in threading.enumerate())
             finally:
                 assert await asyncio.to_thread(threads.stop, HANG_S)
 
@@ -258,7 +258,7 @@ def test_the_services_of_one_database_share_a_host(pg_database: str, monkeypatch
             service.consumer(f"c{number}", concurrency=1).handle(Placed)(lambda event, ctx: None)
     connections, threads = asyncio.run(run(services))
     assert connections == 2
-    assert [threads[f"bothends-{name}"] for name in ("pulse", "chores", "clock", "manifests")] == [1] * 4
+    assert [threads[f"bothends-{name}"] for name in ("pulse", "chores", "clock", "verifier")] == [1] * 4
     until(lambda: all(one.closed for one in opened))
 
 

@@ -193,17 +193,6 @@ def test_a_transaction_for_each_message_gets_help_sooner(batch_max, share, threa
     assert flight._concurrency.is_single_threaded == (threads == 1)
 
 
-@pytest.mark.parametrize(
-    ("batch_max", "share", "process_share", "threads"),
-    [(100, 0.2, 0.8, 1), (100, 0.2, 0.3, 4), (100, 0.03, 0.8, 4), (1, 0.2, 0.8, 4)],
-)
-def test_a_consumer_that_waits_for_others_of_a_busy_process_needs_no_more_threads(batch_max, share, process_share, threads):
-    flight = InFlight(4, batch_max)
-    for step in range(100):
-        flight._concurrency.note_batch(3, step / 100, (step + 1) / 100, share / 100, process_share * (step + 1) / 100)
-    assert flight._concurrency.is_single_threaded == (threads == 1)
-
-
 def test_handlers_that_wait_for_a_server_keep_all_threads_but_for_short_tries():
     assert 0 < share_alone(0.25, 0.6) < 0.06
 

@@ -17,9 +17,6 @@ sooner, since a change between them costs less."""
 _CPU_BOUND_UNBATCHED = 0.75
 """The same where each message has a transaction of its own. Its thread waits for three more answers, one of them from the disk,
 and those are long enough for others to use."""
-_PROCESS_CPU_BOUND = 0.6
-_CPU_BOUND_IN_A_BUSY_PROCESS = 0.1
-"""Replaces ``_CPU_BOUND`` while the process uses ``_PROCESS_CPU_BOUND``, since a thread then waits for other consumers too."""
 _WINDOW_S, _WINDOW_MAX_S = 0.2, 6.4
 """Seconds between decisions. The time with all threads doubles whenever one alone has waited again."""
 _DIPS, _DIPS_AFTER_SLOWDOWN = 5, 32
@@ -39,7 +36,6 @@ class AdaptiveConcurrency:
         self.is_single_threaded = False
         """Whether one thread should do all the work."""
         self._cpu_bound_share = _CPU_BOUND_UNBATCHED if singly else _CPU_BOUND_ON_A_LOOP if coroutines else _CPU_BOUND
-        self._gains_from_batches = not (singly or coroutines)
         self._mean_message_s = SOON_S
         self._parallel_window_s = _WINDOW_S
         self._single_thread_per_s = 0.0
@@ -47,17 +43,15 @@ class AdaptiveConcurrency:
         self._tolerated_dips = 0
         """Decisions at which one thread may still stay alone with half the share."""
         self._decided_at_s: float | None = None
-        self._process_cpu_s = 0.0
-        """The processor time that the process had used at the last decision."""
         self._messages, self._busy_s, self._cpu_s = 0, 0.0, 0.0
         """Totals of the batches since the last decision."""
 
-    def note_batch(self, messages: int, began_s: float, now_s: float, cpu_s: float, process_cpu_s: float = 0.0) -> None:
-        """Notes a batch for which its thread has used the processor for ``cpu_s``, and the process's total so far."""
+    def note_batch(self, messages: int, began_s: float, now_s: float, cpu_s: float) -> None:
+        """Notes a batch for which its thread has used the processor for ``cpu_s``."""
         if messages:
             self._mean_message_s += _WEIGHT * ((now_s - began_s) / messages - self._mean_message_s)
         if self._decided_at_s is None:
-            self._decided_at_s, self._process_cpu_s = began_s, process_cpu_s
+            self._decided_at_s = began_s
         if self.is_single_threaded and began_s < self._decided_at_s:
             return
         self._messages += messages
@@ -67,21 +61,19 @@ class AdaptiveConcurrency:
         # Together, the window must outlast a batch: those of the other threads are not counted before they end.
         if seconds < (_WINDOW_S if self.is_single_threaded else max(self._parallel_window_s, 2 * (now_s - began_s))):
             return
-        is_busy = process_cpu_s - self._process_cpu_s >= _PROCESS_CPU_BOUND * (now_s - self._decided_at_s)
-        self._choose_thread_count(self._messages / seconds, self._cpu_s / seconds, is_busy and self._gains_from_batches)
-        self._decided_at_s, self._process_cpu_s = now_s, process_cpu_s
+        self._choose_thread_count(self._messages / seconds, self._cpu_s / seconds)
+        self._decided_at_s = now_s
         self._messages, self._busy_s, self._cpu_s = 0, 0.0, 0.0
 
-    def _choose_thread_count(self, per_s: float, share: float, is_process_busy: bool) -> None:
-        bound = _CPU_BOUND_IN_A_BUSY_PROCESS if is_process_busy else self._cpu_bound_share
+    def _choose_thread_count(self, per_s: float, share: float) -> None:
         if self.is_single_threaded:
-            self.is_single_threaded = share >= bound / (2 if self._tolerated_dips else 1)
-            self._tolerated_dips = max(self._tolerated_dips - 1, _DIPS if share >= bound else 0)
+            self.is_single_threaded = share >= self._cpu_bound_share / (2 if self._tolerated_dips else 1)
+            self._tolerated_dips = max(self._tolerated_dips - 1, _DIPS if share >= self._cpu_bound_share else 0)
             self._single_thread_per_s = per_s
             self._parallel_window_s = (
                 _WINDOW_S / 2 if self.is_single_threaded else min(2 * self._parallel_window_s, _WINDOW_MAX_S)
             )
-        elif share >= bound and self._cpu_s >= _IO_BOUND * self._busy_s:
+        elif share >= self._cpu_bound_share and self._cpu_s >= _IO_BOUND * self._busy_s:
             self.is_single_threaded = True
             self._tolerated_dips = _DIPS_AFTER_SLOWDOWN if per_s < self._single_thread_per_s else 0
 

@@ -497,9 +497,9 @@ class InFlight:
         on until the time to stop is over, even if it cannot commit."""
         return not self.may_commit(work) and (not work.effects or self.phase is Phase.HALTED)
 
-    def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0, process_cpu_s: float = 0.0) -> None:
-        """Ends the work. ``done`` is committed and may be acknowledged; the other records run again. For the processor times
-        see ``AdaptiveConcurrency.note_batch``."""
+    def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
+        """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
+        acknowledged; the other records run again."""
         assert self._working_slots[work.thread] is work
         del self._working_slots[work.thread]
         self._quick_slots.pop(work.thread, None)
@@ -509,7 +509,7 @@ class InFlight:
             return
         if self.prefetch is not None and work.lease is None:
             self.prefetch.note_batch(len(done), work.began_s, now_s)
-        self._concurrency.note_batch(len(work.items), work.began_s, now_s, cpu_s, process_cpu_s)
+        self._concurrency.note_batch(len(work.items), work.began_s, now_s, cpu_s)
         if self._bands is not None:
             self._bands.note_work_time(work, work.began_s, now_s)
         self._dispatcher.unlock_keys(work, done)

@@ -318,7 +318,7 @@ class Slot:
         if done:
             copies = [one.outcome is Outcome.DUPLICATE and one.resent is None for one in deliveries if one.outcome is not None]
             in_flight.counts.add_duplicates(done, copies)
-        in_flight.settle(work, done, time.monotonic(), self.cpu_s, time.process_time())
+        in_flight.settle(work, done, time.monotonic(), self.cpu_s)
         if "parked" in counts or work.lease is not None:
             self._shared.host.lock.afterwards.append(self._shared.wake_maintenance)
         self.cpu_s = 0.0

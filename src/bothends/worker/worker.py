@@ -15,8 +15,8 @@ import random
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar, cast
@@ -192,11 +192,12 @@ class Worker:
         Raises ConfigError for a configuration that can never work, PositionLost if the topic no longer has the stored
         position. Stores any error for ``health`` before it raises it.
         """
-        for suspend in self.consume(stop, ready, stop_timeout_s=stop_timeout_s):
-            suspend((resumed := threading.Event()).set)
-            resumed.wait()
+        with closing(self.consume(stop, ready, stop_timeout_s=stop_timeout_s)) as suspensions:
+            for suspend in suspensions:
+                suspend((resumed := threading.Event()).set)
+                resumed.wait()
 
-    def consume(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float) -> Iterator[Suspension]:
+    def consume(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float) -> Generator[Suspension]:
         """Is like ``run``, but yields whenever the worker needs no thread of its own. Another thread may then go on."""
         self._stop = stop
         try:
