@@ -28,6 +28,7 @@ from bothends.stores import Store
 from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
 from bothends.stores.steps import Result, Sql
+from bothends.system import thread_end
 from bothends.worker import (
     clock_thread,
     database_clock,
@@ -58,6 +59,7 @@ class Thread(greenlet):
         self._target, self._args = target, args
         self.wake_at: float | None = None
         self.ready: Callable[[], Any] | None = None
+        self.variables: dict[str, Any] = {}
 
     def start(self) -> None:
         self.process.threads.append(self)
@@ -78,6 +80,17 @@ class Thread(greenlet):
 
     def may_go_on(self, now_s: float) -> bool:
         return self.wake_at is None or self.wake_at <= now_s or bool(self.ready and self.ready())
+
+
+class Local:
+    """Stands in for ``threading.local`` where ``vars`` reads it. With the real one, all simulated threads would share it."""
+
+    def __init__(self, real: threading.local) -> None:
+        self._real = real
+
+    @property
+    def __dict__(self) -> dict[str, Any]:
+        return current.variables if isinstance(current := getcurrent(), Thread) else vars(self._real)
 
 
 class Condition:
@@ -194,6 +207,7 @@ class Simulation:
             (threading.Event, "wait", lambda *arguments: self._wait_for(*arguments)),
             (time, "thread_time", lambda: self._computing * self.clock.passed_s),
             (sqlite_connection, "BUSY_TIMEOUT_MS", 0),  # ``SimulatedConnection`` waits
+            (thread_end, "_clean_ups", Local(thread_end._clean_ups)),
             (thread_pool, "threading", Threading),
             (clock_thread, "threading", Threading),
             (reader, "threading", Threading),

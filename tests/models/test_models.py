@@ -6,7 +6,7 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from tests.conftest import fresh_database
 from tests.models.grounds import PostgresqlGround
-from tests.models.in_flight import Threads
+from tests.models.in_flight import PARTITIONS, Threads
 from tests.models.lending import Loans
 from tests.models.relays import Relays, RelaysOnPostgresql
 from tests.models.resends import Resends
@@ -16,6 +16,16 @@ from tests.models.workers import LostAnswers, Workers
 
 def test_each_message_in_flight_has_one_thread() -> None:
     run_state_machine_as_test(Threads, settings=settings_for(100))
+
+
+def test_a_retry_begins_when_the_claimed_record_of_its_key_is_dropped() -> None:
+    model = Threads()
+    model.begin(threads=1, acknowledged_first=False, banded=False, poll=[(PARTITIONS[0], b"a")])
+    model.others_claim({0}, [0, 0, 0, 0])
+    model.lease("t", b"a", [])
+    assert not model.has_request
+    model.revoke(PARTITIONS[0], True, [])
+    assert model.has_request
 
 
 def test_each_connection_has_one_borrower_and_none_starves() -> None:

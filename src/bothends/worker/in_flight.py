@@ -190,7 +190,7 @@ class InFlight:
         """Drops records of these partitions (None: of all) that no thread has begun."""
         if partitions is not None and self._acknowledged_first:
             return
-        self._dispatcher.drop(lambda item: partitions is None or item.partition in partitions)
+        self._drop_records(lambda item: partitions is None or item.partition in partitions)
 
     def has_records(self, partitions: set[Partition] | None = None) -> bool:
         """Returns whether records of these partitions (None: of any) run or wait."""
@@ -588,7 +588,11 @@ class InFlight:
     def _drop_revoked_records(self) -> None:
         """Drops the waiting records whose partition was taken away."""
         if not self._acknowledged_first:
-            self._dispatcher.drop(lambda item: self._owned.get(item.partition) != item.assignment)
+            self._drop_records(lambda item: self._owned.get(item.partition) != item.assignment)
+
+    def _drop_records(self, is_gone: Callable[[Item], bool]) -> None:
+        self._dispatcher.drop(is_gone)
+        self._note_waiting_work()  # a record that was held back has locked its key, whose retry may now begin
 
     def _choose_free_slot(self) -> int | None:
         """Returns the slot that may begin work: the first free one, so that a light load needs one thread. None may if an
