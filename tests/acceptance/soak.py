@@ -36,6 +36,8 @@ _STALL = """
     select coalesce(extract(epoch from max(at - before)), 0) from (
         select at, lag(at) over (order by at) before from effects_log) e"""
 """The longest time without any effect."""
+_FROZEN = "this process stood still, so its transaction was ended"
+"""A worker cannot tell whether its handler has frozen it or something else has, so such a run uses an attempt."""
 
 
 def prove(
@@ -63,7 +65,8 @@ def prove(
         finally:
             tormentor.close()
         missed = Counter(fault.name for fault in faults).keys() - tormentor.done.keys()
-        result = finish(here, writers, tell, alarms=alarms)
+        has_frozen = any(fault.name.startswith("stop") for fault in faults)
+        result = finish(here, writers, tell, has_frozen=has_frozen, alarms=alarms)
         return result | {
             "seed": seed,
             "faults": tormentor.done.total(),
@@ -135,9 +138,11 @@ def finish(
     tell: Callable[[str], None],
     *,
     failing: bool = False,
+    has_frozen: bool = False,
     alarms: Alarms | None = None,
 ) -> dict[str, Any]:
-    """No more faults: writers stop, everything comes to rest, and the audit. ``failing``: some handlers fail on purpose."""
+    """No more faults: writers stop, everything comes to rest, and the audit. ``failing``: some handlers fail on purpose.
+    ``has_frozen``: processes were frozen on purpose."""
     here.stop(writers)
     tell("the last fault is over, nothing more is written; waiting until all is quiet")
     began = time.monotonic()
@@ -162,11 +167,14 @@ def finish(
     found, charged = audit(here), here.failed_runs()
     for line in [] if failing else charged[:10]:
         tell(f"charged: {line}")
+    frozen = [line for line in charged if has_frozen and _FROZEN in line]
+    charged = [line for line in charged if line not in frozen]
     found |= {
         "dead": last.dead,
         "parked": last.parked,
         "still_under_way": last.outbox + last.lag,
         "attempts_spent": len(charged),
+        "frozen_runs": len(frozen),
         "quiet_s": round(quiet_s, 1),
         "longest_stall_s": round(float(here.ask(_STALL)), 1),
         "ok": clean(found) and last.settled and not last.dead and (failing or not charged),

@@ -84,11 +84,13 @@ def test_a_workers_sessions_are_renewed_although_its_transaction_has_locked_its_
         assert [one.session for one in set(desk.run(desk.store.sessions.heartbeats())) - before] == [mine]
 
 
-@pytest.mark.parametrize("silence", [Silence.COMPUTING, Silence.PROCESS])
-def test_a_transaction_that_was_ended_while_its_process_was_silent_is_a_timeout_that_may_be_excused(silence: Silence) -> None:
+@pytest.mark.parametrize(("silence", "excused"), [(Silence.COMPUTING, True), (Silence.PROCESS, False)])
+def test_a_transaction_that_was_ended_while_a_handler_computed_is_a_timeout_that_may_be_excused(
+    silence: Silence, excused: bool
+) -> None:
     """As an outage it would cost nothing, and so be repeated for ever."""
     found = verdict_at_end(psycopg.OperationalError("server closed the connection unexpectedly"), silence)
     assert isinstance(found, Unattributed)
     assert isinstance(found.error, HandlerTimeout)
-    assert may_be_excused(found.error, silence)
+    assert may_be_excused(found.error, silence) is excused
     assert not may_be_excused(HandlerTimeout("the handler ran longer than timeout_s=30"), silence)

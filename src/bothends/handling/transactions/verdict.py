@@ -70,12 +70,6 @@ class Silence(enum.Enum):
     """The database did not answer while this process was running."""
 
 
-_WHY_ENDED = {
-    Silence.PROCESS: "this process stood still, so its transaction was ended",
-    Silence.COMPUTING: "the transaction was ended while a handler of this process held the interpreter's lock",
-}
-
-
 class NotCommitted(Exception):
     """Ends a transaction without a commit. ``deliveries`` are the messages of a call that failed; ``early`` means that no
     handler had run yet."""
@@ -264,14 +258,12 @@ def is_cut_off(run: HandlerResult, silence: Silence) -> bool:
 def may_be_excused(error: BaseException, silence: Silence) -> bool:
     """Returns whether the database or the network may have caused a timeout: the database was silent, one connection got no
     answer, or the server's backstop has struck although this process was running, as it does when its clock jumps forward.
-    Also true if the transaction was ended while this process was frozen or a handler computed. An excused run is repeated at
-    once, so never one that is stuck."""
-    if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck):
+    Also true if the transaction was ended while a handler computed. An excused run is repeated at once, so never one that
+    is stuck."""
+    if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck) or silence is Silence.PROCESS:
         return False
-    if silence in _WHY_ENDED and isinstance(error.__cause__, StoreUnavailable):
+    if silence is Silence.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
         return True
-    if silence is Silence.PROCESS:
-        return False
     return silence is Silence.DATABASE or any(isinstance(one, NoAnswer) or sqlstate_of(one) == "25P03" for one in within(error))
 
 
@@ -281,9 +273,11 @@ def _judge_lost_connection(
     """Takes a lost connection for an outage, unless this process was frozen: others have then ended its session, and a
     handler that always freezes it would run for ever."""
     was_ended = error is None or all(sqlstate_of(one) in _SESSION_ENDED for one in within(error))
-    if was_ended and silence in _WHY_ENDED:
-        outage = caused(StoreUnavailable(_describe_driver_error(error)), error)
-        return blame(caused(HandlerTimeout(_WHY_ENDED[silence]), outage))
+    if silence is Silence.PROCESS and was_ended:
+        return blame(caused(HandlerTimeout("this process stood still, so its transaction was ended"), error))
+    if silence is Silence.COMPUTING and was_ended:
+        said = "the transaction was ended while a handler of this process held the interpreter's lock"
+        return blame(caused(HandlerTimeout(said), caused(StoreUnavailable(_describe_driver_error(error)), error)))
     return caused(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
 
 
