@@ -30,6 +30,8 @@ def slow_handlers_in_two_workers_beside_a_relay(site: Site, **options: object) -
 
 
 def test_a_stall_of_the_database_ends_no_session(site: Site, network: Network) -> None:
+    """This is about the sessions of handlers. The server may end one of the heartbeat or the maintenance, since their
+    transactions have an idle timeout that is shorter than the stall."""
     slow_handlers_in_two_workers_beside_a_relay(site, through=network)
     let_pass(1.0)  # everybody sees the open transactions
     network.flows.clear()
@@ -39,7 +41,8 @@ def test_a_stall_of_the_database_ends_no_session(site: Site, network: Network) -
     assert site.unlocked() == []
     site.open_gates(*BOTH)
     assert site.settled(2) == ONCE
-    assert site.ended_sessions() == (0, 0)
+    assert list(map(site.runs, BOTH)) == [1, 1]
+    assert site.ended_sessions()[0] == 0
 
 
 def test_a_table_that_keeps_maintenance_waiting_ends_no_session(site: Site) -> None:
