@@ -65,8 +65,8 @@ def prove(
         finally:
             tormentor.close()
         missed = Counter(fault.name for fault in faults).keys() - tormentor.done.keys()
-        has_frozen = any(fault.name.startswith("stop") for fault in faults)
-        result = finish(here, writers, tell, has_frozen=has_frozen, alarms=alarms)
+        freezes = sum(fault.name.startswith("stop") for fault in faults)
+        result = finish(here, writers, tell, freezes=freezes, alarms=alarms)
         return result | {
             "seed": seed,
             "faults": tormentor.done.total(),
@@ -138,11 +138,11 @@ def finish(
     tell: Callable[[str], None],
     *,
     failing: bool = False,
-    has_frozen: bool = False,
+    freezes: int = 0,
     alarms: Alarms | None = None,
 ) -> dict[str, Any]:
     """No more faults: writers stop, everything comes to rest, and the audit. ``failing``: some handlers fail on purpose.
-    ``has_frozen``: processes were frozen on purpose."""
+    ``freezes``: how often a process was frozen on purpose."""
     here.stop(writers)
     tell("the last fault is over, nothing more is written; waiting until all is quiet")
     began = time.monotonic()
@@ -167,19 +167,24 @@ def finish(
     found, charged = audit(here), here.failed_runs()
     for line in [] if failing else charged[:10]:
         tell(f"charged: {line}")
-    frozen = [line for line in charged if has_frozen and _FROZEN in line]
-    charged = [line for line in charged if line not in frozen]
+    frozen = count_frozen_runs(charged, freezes)
     found |= {
         "dead": last.dead,
         "parked": last.parked,
         "still_under_way": last.outbox + last.lag,
-        "attempts_spent": len(charged),
-        "frozen_runs": len(frozen),
+        "attempts_spent": len(charged) - frozen,
+        "frozen_runs": frozen,
         "quiet_s": round(quiet_s, 1),
         "longest_stall_s": round(float(here.ask(_STALL)), 1),
-        "ok": clean(found) and last.settled and not last.dead and (failing or not charged),
+        "ok": clean(found) and last.settled and not last.dead and (failing or len(charged) == frozen),
     }
     return found if alarms is None else alarms.judged(found)
+
+
+def count_frozen_runs(charged: Sequence[str], freezes: int) -> int:
+    """Returns how many of these logged failures the freezes explain. A worker logs such a failure once in ten seconds, so
+    each freeze explains one line at most."""
+    return min(freezes, sum(_FROZEN in line for line in charged))
 
 
 class Watch:
