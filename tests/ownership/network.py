@@ -9,6 +9,9 @@ from urllib.parse import urlsplit
 
 from tests.waiting import HANG_S
 
+_IDLE_TIMEOUT = b"\0C25P03\0"
+"""The SQLSTATE field of the error with which the server ends a session that is idle in a transaction."""
+
 
 @dataclass
 class _Link:
@@ -16,6 +19,7 @@ class _Link:
     server: socket.socket
     of_handler: bool = False
     is_swallowed: bool = False
+    has_timed_out: bool = False
 
 
 class Network:
@@ -47,6 +51,10 @@ class Network:
 
     def swallowed(self) -> int:
         return sum(link.is_swallowed for link in self._links)
+
+    def idle_timeouts_outside_handlers(self) -> int:
+        """Returns how many sessions without a handler the server has ended for being idle in a transaction."""
+        return sum(link.has_timed_out and not link.of_handler for link in self._links)
 
     def close(self) -> None:
         self._is_closed = True
@@ -93,7 +101,8 @@ class Network:
             return self._swallows == "answer"
         return not link.is_swallowed
 
-    def _passes_answer(self, link: _Link, _: bytes) -> bool:
+    def _passes_answer(self, link: _Link, data: bytes) -> bool:
+        link.has_timed_out |= _IDLE_TIMEOUT in data
         if link.of_handler and not self.flows_to_handlers.is_set():
             self.holds_an_answer.set()
             self.flows_to_handlers.wait()

@@ -29,9 +29,9 @@ def slow_handlers_in_two_workers_beside_a_relay(site: Site, **options: object) -
     site.begin(*BOTH)
 
 
-def test_a_stall_of_the_database_ends_no_session(site: Site, network: Network) -> None:
-    """This is about the sessions of handlers. The server may end one of the heartbeat or the maintenance, since their
-    transactions have an idle timeout that is shorter than the stall."""
+def test_a_stall_of_the_database_ends_no_session_of_a_handler(site: Site, network: Network) -> None:
+    """The stall may begin during one of the worker's own short transactions, whose idle timeout is shorter than the stall.
+    The server must end no other session."""
     slow_handlers_in_two_workers_beside_a_relay(site, through=network)
     let_pass(1.0)  # everybody sees the open transactions
     network.flows.clear()
@@ -42,7 +42,7 @@ def test_a_stall_of_the_database_ends_no_session(site: Site, network: Network) -
     site.open_gates(*BOTH)
     assert site.settled(2) == ONCE
     assert list(map(site.runs, BOTH)) == [1, 1]
-    assert site.ended_sessions()[0] == 0
+    assert site.ended_sessions() == (0, network.idle_timeouts_outside_handlers())
 
 
 def test_a_table_that_keeps_maintenance_waiting_ends_no_session(site: Site) -> None:
