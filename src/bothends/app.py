@@ -25,7 +25,7 @@ _log = logs.get("app")
 
 @dataclass(frozen=True, slots=True)
 class OutboxOf:
-    """An outbox (a schema of one database), and the services that write to it."""
+    """One outbox (a schema in one database), with the services that write to it."""
 
     url: str
     schema: str
@@ -41,7 +41,7 @@ class OutboxOf:
 
 @dataclass(frozen=True, slots=True)
 class App:
-    """The services of one application, with the settings of each."""
+    """A loaded application: its services, and the settings of each."""
 
     name: str
     services: tuple[Service, ...]
@@ -49,15 +49,17 @@ class App:
 
     @property
     def redactor(self) -> Redactor:
-        """The ``redact`` rules of all services together, since the events of one are the dead letters of another."""
+        """The ``redact`` rules of all services together, since one service's events can be another's dead letters."""
         return Redactor(list({id(rule): rule for service in self.services for rule in service.redact}.values()))
 
     def chosen(self, service: str | None) -> tuple[Service, ...]:
-        """Returns the service of that name, or all for None. Raises ConfigError for an unknown name."""
-        found = tuple(one for one in self.services if service in (None, one.name))
-        if not found:
-            raise ConfigError(f"{self.name} has no service {service!r}; it has {', '.join(one.name for one in self.services)}")
-        return found
+        """Returns the service named ``service``, or all services if it is None. Raises ConfigError for an unknown name."""
+        services = tuple(candidate for candidate in self.services if service in (None, candidate.name))
+        if not services:
+            raise ConfigError(
+                f"{self.name} has no service {service!r}; it has {', '.join(other.name for other in self.services)}"
+            )
+        return services
 
     def preload(self) -> None:
         """Imports the code that only workers need, before a later deployment can replace it. Raises ConfigError."""
@@ -70,7 +72,7 @@ class App:
 
     def declared(self, service: str | None = None) -> list[Consumer]:
         """Returns the consumers that the code declares for ``service``, or for all."""
-        return [consumer for one in self.chosen(service) for consumer in one.consumers.values()]
+        return [consumer for owner in self.chosen(service) for consumer in owner.consumers.values()]
 
     def outboxes(self, service: str | None = None) -> list[OutboxOf]:
         """Returns each distinct outbox, in the order of declaration.
@@ -79,19 +81,19 @@ class App:
         the database does not support the ``relay_source``.
         """
         grouped: dict[tuple[str, str], list[Service]] = {}
-        for one in self.chosen(service):
-            grouped.setdefault((need_database(self.settings[one.name]), one.schema), []).append(one)
-        found = []
+        for writer in self.chosen(service):
+            grouped.setdefault((need_database(self.settings[writer.name]), writer.schema), []).append(writer)
+        outboxes = []
         for (url, schema), services in grouped.items():
-            sources = {need_source(self.settings[one.name], one.relay_source) for one in services}
+            sources = {need_source(self.settings[writer.name], writer.relay_source) for writer in services}
             if len(sources) > 1:
-                names = ", ".join(one.name for one in services)
+                names = ", ".join(writer.name for writer in services)
                 raise ConfigError(
                     f"the services {names} share one outbox but differ in relay_source ({', '.join(sorted(sources))}); give "
                     f"them one"
                 )
-            found.append(OutboxOf(url, schema, tuple(services), self.settings[services[0].name], sources.pop()))
-        return found
+            outboxes.append(OutboxOf(url, schema, tuple(services), self.settings[services[0].name], sources.pop()))
+        return outboxes
 
     def consumers(self, service: str | None = None, names: Sequence[str] = ()) -> list[Consumer]:
         """Returns the consumers of ``service``, or of all services if it is None.
@@ -100,26 +102,27 @@ class App:
         print it. Raises ConfigError for an unknown name, for a consumer without a handler, and if no consumer is left.
         """
         check_receivers(self.services)
-        every = self.declared(service)
-        if unknown := [n for n in names if not any(n in self._called(c) for c in every)]:
-            there = ", ".join(c.name for c in every) or "none"
-            raise ConfigError(f"{self.name} has no consumer {unknown[0]!r}; there is {there}")
-        found = [c for c in every if not names or not self._called(c).isdisjoint(names)]
-        if not found:
+        declared = self.declared(service)
+        if unknown := [n for n in names if not any(n in self._names_of(c) for c in declared)]:
+            available = ", ".join(c.name for c in declared) or "none"
+            raise ConfigError(f"{self.name} has no consumer {unknown[0]!r}; there is {available}")
+        selected = [c for c in declared if not names or not self._names_of(c).isdisjoint(names)]
+        if not selected:
             raise ConfigError(
                 f"{self.name} has no consumer: a worker would have nothing to do. Declare one with "
                 f"service.consumer(...), and name the modules that register handlers in Service(..., include=[...])"
             )
-        for consumer in found:
+        for consumer in selected:
             consumer.check_versions()
             if not consumer.handlers:
                 raise ConfigError(
                     f"consumer {consumer.name} has no handler; is the module that registers it in include= of its service?"
                 )
-        return found
+        return selected
 
     def check(self, *, service: str | None, relays: bool, workers: bool, consumers: Sequence[str]) -> bool:
-        """Returns whether workers have something to do. Raises ConfigError if relays or workers cannot run."""
+        """Validates the application before relays or workers start, and returns whether workers have something to do. Raises
+        ConfigError if either cannot run."""
         for table in unused_tables(self.services):
             _log.warning(
                 "settings_unused",
@@ -134,7 +137,7 @@ class App:
         self.consumers(service, consumers)
         return True
 
-    def _called(self, consumer: Consumer) -> set[str]:
+    def _names_of(self, consumer: Consumer) -> set[str]:
         return {consumer.short_name, consumer.name, self.full_name(consumer)}
 
 
@@ -162,10 +165,10 @@ def load(name: str, flags: Mapping[str, object] | None = None) -> App:
     module_name, _, attribute = name.partition(":")
     module = imported(module_name, f"APP {name!r}")
     if attribute:
-        found = getattr(module, attribute, None)
-        if not isinstance(found, Service):
+        named = getattr(module, attribute, None)
+        if not isinstance(named, Service):
             raise ConfigError(f"{module_name} has no Service named {attribute!r}; {_there(module)}")
-        services = [found]
+        services = [named]
     else:
         services = list(dict.fromkeys(v for v in vars(module).values() if isinstance(v, Service)))
         if not services:
@@ -188,7 +191,7 @@ def of(service: Service) -> App:
 
 
 def observed(*services: Service) -> App:
-    """Makes an App without changing the services, which may be in use."""
+    """Makes an App of these services without applying this process's settings to them, since they may be in use."""
     for service in services:
         for included in service.include:
             imported(included, f"include of service {service.name}")
@@ -204,12 +207,15 @@ def _told(app: App) -> App:
             service.caller = DatabaseCaller(service, service.schema, app.settings[service.name])
         for consumer in service.consumers.values():
             if consumer.makes_bands and not app.settings[service.name].origins["broker_url"].startswith("Service("):
-                consumer.declared_topics, consumer.makes_bands = consumer.bands[1:2], False  # ``--broker`` names an operator's
+                # The broker was set outside the code, as with ``--broker``, so an operator manages its topics. Read only the
+                # middle band.
+                consumer.declared_topics, consumer.makes_bands = consumer.bands[1:2], False
     return app
 
 
 def imported(name: str, what: str) -> ModuleType:
-    """Imports a module of the user's, which ``what`` names. Raises ConfigError if there is none."""
+    """Imports the user's module ``name``. ``what`` says where it was named, for error messages. Raises ConfigError if there is
+    no such module."""
     if not name or not all(part.isidentifier() for part in name.split(".")):
         raise ConfigError(f"{what}: {name!r} is not a module's name; write package.module or package.module:service")
     try:

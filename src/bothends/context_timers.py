@@ -14,8 +14,8 @@ __all__ = ["AsyncContextTimers", "ContextTimers", "TimerScope"]
 
 
 class TimerScope(Protocol):
-    """The part of a context's ``Scope`` for timers. For coroutines both methods return coroutines. ``source`` is set if the
-    call came through a service's ``timers``, which must be the handler's own."""
+    """Sets and cancels timers for a handler's context. For asynchronous handlers both methods return coroutines. ``source`` is
+    set if the call came through a service's ``timers``, which must be the handler's own service."""
 
     def set_timer(self, call: TimerCall, source: str | None = None) -> Any: ...
 

@@ -1,7 +1,7 @@
 """Context and AsyncContext: the second argument of a handler, for its transaction, new events and outside calls.
 
-A context does no database work itself. It passes every request to its ``Scope``, which the worker (or the test kit) creates
-for one run of one message.
+A context does no database work itself. It passes every request to its ``HandlerContextBackend``, which the worker (or the test
+kit) creates for one run of one message.
 """
 
 from __future__ import annotations
@@ -49,16 +49,16 @@ class _Run(Protocol):
 
 
 PURE_CALL: ContextVar[tuple[object, list[str]] | None] = ContextVar("bothends_pure_call", default=None)
-"""While a saga's handler is called, also without a run: its context, and the names of dropped coroutines that had it."""
+"""Set while a saga's handler is called, even outside a worker. Holds the handler's context, and the names of coroutines that
+were given that context and never awaited."""
 RUNNING: ContextVar[_Run | None] = ContextVar("bothends_running", default=None)
-"""The run of a handler that this thread or task is in."""
+"""The handler run that the current thread or task belongs to."""
 
 
 class Scope(TimerScope, Protocol):
-    """Does the work behind a context, for one run of one message.
+    """Carries out the calls of a handler's context, for one run of one message.
 
-    For an ``AsyncContext``, ``begin`` and ``once`` return awaitables and ``reading`` returns an asynchronous context
-    manager.
+    For an ``AsyncContext``, ``begin`` and ``once`` return awaitables, and ``reading`` returns an asynchronous context manager.
     """
 
     def session(self) -> Any:
@@ -74,7 +74,7 @@ class Scope(TimerScope, Protocol):
     def reading(self) -> Any: ...
 
     def emit(self, event: object, arguments: dict[str, Any]) -> EventId:
-        """Checks the event and keeps it until the commit; no I/O. Raises AddError."""
+        """Validates an emitted event and buffers it until the commit, without I/O. Raises AddError."""
         ...
 
     def reply(self, answer: object) -> None: ...
@@ -105,7 +105,8 @@ class _ConnectionOf:
 
 
 class _Shared(Generic[D]):
-    """What all contexts have. ``attempt`` is 1 on the first run; ``resources`` is what the service's ``lifespan`` yielded."""
+    """The attributes that all handler contexts share. ``attempt`` is 1 on the first run, and ``resources`` is what the
+    service's ``lifespan`` yielded."""
 
     session = _SessionOf()
     connection = _ConnectionOf()
@@ -144,7 +145,7 @@ class _OfOne(_Shared[D]):
         self._scope.reply(answer)
 
     def _add(self, event: object, **arguments: Any) -> EventId:
-        """``emit`` with every argument of ``Outbox.add``, for ``outbox.add(ctx, ...)``."""
+        """Emits an event with any arguments of ``Outbox.add``. Implements ``outbox.add(ctx, ...)``."""
         return self._scope.emit(event, arguments)
 
 
@@ -288,22 +289,24 @@ class AsyncBatchContext(_OfSeveral[D]):
 
 
 class Causes:
-    """Finds the message that caused an event, and counts the events emitted for each message."""
+    """Finds which message of a batch handler's call caused an emitted event, and counts the events emitted for each message."""
 
     def __init__(self, events: Sequence[object], messages: Sequence[object]) -> None:
-        self._kept = tuple(events), tuple(messages)  # keeps the objects alive: Python reuses the id() of a freed object
+        # Keep the objects alive, because Python reuses the id() of a freed object.
+        self._kept = tuple(events), tuple(messages)
         self._counts: Counter[int] = Counter()
 
     @cached_property
     def _places(self) -> dict[int, int | None]:
         places: dict[int, int | None] = {}
         for place, pair in enumerate(zip(*self._kept, strict=True)):
-            for one in pair:
-                places[id(one)] = place if places.get(id(one), place) == place else None
+            for item in pair:
+                places[id(item)] = place if places.get(id(item), place) == place else None
         return places
 
     def look_up(self, cause: object) -> tuple[int, int]:
-        """Returns the index of the message in the call, and how many events were emitted for it. Raises InvalidEvent."""
+        """Returns the index of the batch's message that ``cause`` refers to, and how many events were already emitted for that
+        message. Raises InvalidEvent if ``cause`` does not identify exactly one message."""
         place = self._places.get(id(cause), -1)
         if place is None:
             raise InvalidEvent("cause: several messages of this call share this object as their event; give ctx.messages[n]")

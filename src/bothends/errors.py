@@ -71,17 +71,20 @@ __all__ = [
 
 
 _reword: Callable[[str], str] = str
-"""Written once, by a framework's app at its start. It belongs to the process, since an error knows no service."""
+"""The function that rewrites hints. A framework's app sets it once at start-up. It is global to the process, since an error
+knows no service."""
 
 
 def reword_hints(reword: Callable[[str], str]) -> None:
-    """Lets a framework with a command line of its own change each hint. A second ``reword`` of a text must change nothing."""
+    """Sets the function that rewrites the commands in hints, for a framework with its own command line. Applying ``reword``
+    twice must give the same text as applying it once."""
     global _reword
     _reword = reword
 
 
 def hint(text: str) -> str:
-    """Returns a text for people, with its commands as this project types them. Never pass it a message's data."""
+    """Returns a text for people, with its bothends commands written as this project runs them, such as through ``manage.py``.
+    Never pass it a message's data."""
     return _reword(text)
 
 
@@ -234,7 +237,7 @@ class PublishError(BothendsError):
 
     @property
     def lasts(self) -> bool:
-        """Whether the broker has refused in a way that lasts until somebody acts."""
+        """Whether the broker's refusal will persist until somebody fixes its cause."""
         return self.reason in ("corrupt", "denied", "refused", "silent", "storage")
 
 

@@ -51,7 +51,8 @@ SEQUENCE_MAX = 2**63 - 1
 _TOPIC = re.compile(r"[A-Za-z0-9._-]+")
 _QUEUE = "queue:"
 QUEUE_DELETED = "deleted-"
-"""Begins the id that a worker gives a queue which has none, and was deleted while it read."""
+"""The prefix of the id that a worker gives a queue without an id of its own, if the queue was deleted while the worker read
+it."""
 
 
 class Unset(enum.Enum):
@@ -74,7 +75,7 @@ NOT_DONE: Final = NotDone.NOT_DONE
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """A function between an event and its version before, ``older``."""
+    """An upcaster or downcaster: a function that converts between an event version and the previous version, ``older``."""
 
     older: EventType
     function: Callable[[Any], Any]
@@ -90,14 +91,14 @@ class EventType:
     key: str | Callable[[Any], str | None] | None
     topic: str | None
     strict: bool
-    """Transactions that add an event of one key wait for each other, so order holds also where they overlap."""
+    """Whether transactions that add events of the same key wait for each other, so that order holds even if they overlap."""
     cls: Any
     """The class itself."""
     oldest: bool = dataclasses.field(default=False, kw_only=True)
     codec: Any = dataclasses.field(default=None, kw_only=True)
     """None for plain JSON."""
     casts: dict[str, Cast] = dataclasses.field(default_factory=dict, compare=False, kw_only=True)
-    """Its upcaster under ``up``, and its downcaster under ``down``."""
+    """The upcaster to this version under ``up``, and the downcaster from it under ``down``."""
     command: bool = False
     receiver: str | None = None
     """The only service that may handle this command."""
@@ -212,19 +213,19 @@ def command(
 
 def describe(cls: type[Any]) -> EventType:
     """Returns what ``@event`` declared for ``cls`` itself, never a parent's. Raises ConfigError if there is none."""
-    found = find_event_type(cls)
-    if found is None:
+    declared = find_event_type(cls)
+    if declared is None:
         name = getattr(cls, "__qualname__", repr(cls))
         raise ConfigError(f"{name} is no event: put @event('type.name') above it (a parent's mark does not count)")
-    return found
+    return declared
 
 
 def find_event_type(cls: type[Any]) -> EventType | None:
     """Returns the declaration of ``cls`` as ``describe`` does, or None if the class is not an event."""
-    found: EventType | None = getattr(cls, "__dict__", {}).get(_MARK)
-    if found is not None and found.cls is not cls:  # @dataclass(slots=True) above @event made the class anew
-        raise ConfigError(f"{cls.__qualname__}: @event({found.type!r}) stands above @dataclass, not below it")
-    return found
+    declared: EventType | None = getattr(cls, "__dict__", {}).get(_MARK)
+    if declared is not None and declared.cls is not cls:  # @dataclass(slots=True) above @event made the class anew
+        raise ConfigError(f"{cls.__qualname__}: @event({declared.type!r}) stands above @dataclass, not below it")
+    return declared
 
 
 def is_pydantic(cls: type[Any]) -> bool:
@@ -244,7 +245,8 @@ def is_topic(name: str) -> bool:
 
 
 def queue_of(topic: str) -> str | None:
-    """Returns the queue's name in ``queue:NAME``, with which a consumer reads other programs' queue; None for a topic."""
+    """Returns the queue's name if ``topic`` is ``queue:NAME``, the form in which a consumer reads another program's queue.
+    Returns None for an ordinary topic."""
     return topic.removeprefix(_QUEUE) if topic.startswith(_QUEUE) else None
 
 

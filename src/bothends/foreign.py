@@ -28,7 +28,7 @@ _NUMBER = re.compile(r"-?[0-9]{1,40}(\.[0-9]{1,40})?([eE][-+]?[0-9]{1,2})?")
 
 
 def _position(message: Message) -> str:
-    """Makes an id from the place of ``message``: topic, partition, offset and the topic's id."""
+    """Makes a message id from the message's position in the broker: topic, partition, offset and the topic's id."""
     position = f"{message.topic}:{message.partition}:{message.offset}"
     return f"{position}:{message.log}" if message.log else position
 
@@ -133,33 +133,39 @@ class ForeignJson:
             log=record.log,
         )
         if not constant:
-            message = replace(message, type=_needed(message, fields, "type", self.type_field or self.type))
+            message = replace(message, type=_required_value(message, fields, "type", self.type_field or self.type))
         if self.source_field is not None or callable(self.source):
-            message = replace(message, source=_needed(message, fields, "source", self.source_field or self.source))
+            message = replace(message, source=_required_value(message, fields, "source", self.source_field or self.source))
         elif self.source is not None:
             message = replace(message, source=self.source)
-        key = _found(message, fields, "key", self.key)
-        time = _found(message, fields, "time", self.time)
-        version = _found(message, fields, "version", self.version)
+        key = _apply_rule(message, fields, "key", self.key)
+        time = _apply_rule(message, fields, "time", self.time)
+        version = _apply_rule(message, fields, "version", self.version)
         message = replace(
             message,
             key=record.key if key is None else key.encode("utf-8", "surrogatepass"),
             time=time if time is None or self.time_unit is None else _as_text(time, _UNITS[self.time_unit]),
             version=_version(message, version, self.version) or (native.version if native else None),
         )
-        # An id that a function makes from the key, time or version must never change, so it does not see the other values.
-        id = _needed(message, fields, "id", self.id, "no_id")
-        if key is None and self.key and (other := _other(fields, self.key)) is not None:
+        # An id function may use the key, time or version, and its result must never change. So compute the id before the lines
+        # below fill in values that are neither text nor integers.
+        id = _required_value(message, fields, "id", self.id, "no_id")
+        if key is None and self.key and (other := _non_text_value(fields, self.key)) is not None:
             message = replace(message, key=other.encode())
-        if time is None and self.time and (other := _other(fields, self.time)) is not None:
-            message = replace(message, time=other if self.time_unit is None else _exactly(other, _UNITS[self.time_unit]))
-        if version is None and self.version and (other := _other(fields, self.version)) is not None:
+        if time is None and self.time and (other := _non_text_value(fields, self.time)) is not None:
+            message = replace(
+                message, time=other if self.time_unit is None else _fractional_time_text(other, _UNITS[self.time_unit])
+            )
+        if version is None and self.version and (other := _non_text_value(fields, self.version)) is not None:
             message = replace(message, version=_version(message, other, self.version))
         return replace(message, id=id, body=self._data(message, fields))
 
     def _is_native(self, record: Record, native: Message) -> bool:
-        """Returns whether a CloudEvent is read as such. Where this format can do without parsing, a structured one behind a
-        byte order mark keeps the format's id, by which inboxes know it."""
+        """Returns whether a record that is a CloudEvent is read as one, and not in this foreign format.
+
+        If this format needs no parsing, a structured CloudEvent that begins with a byte order mark is still read in this
+        format, because inboxes know it by this format's id.
+        """
         if record.value is not None and record.value.startswith(BOM_UTF8):
             return native.body == record.value or self._names_fields()
         return not self._wraps(record, native)
@@ -176,7 +182,7 @@ class ForeignJson:
                 native.body == record.value
                 and self.data is not None
                 and _field(fields, self.data) is not None
-                and _found(native, fields, "id", self.id) == native.id
+                and _apply_rule(native, fields, "id", self.id) == native.id
             )
         except Undecodable:
             return False
@@ -193,10 +199,10 @@ class ForeignJson:
     def _data(self, message: Message, fields: dict[str, msgspec.Raw]) -> bytes | None:
         if self.data is None or message.body is None:
             return message.body
-        found = _field(fields, self.data)
-        if found is None:
+        data = _field(fields, self.data)
+        if data is None:
             raise Undecodable(f"record {_position(message)} has no field {self.data!r}, which data= names")
-        return bytes(found)
+        return bytes(data)
 
     # Writing
 
@@ -240,8 +246,8 @@ class ForeignJson:
 
 
 def for_every_record(format: ForeignJson) -> ForeignJson:
-    """Returns the format as the release ``deacb9c`` applied it: to CloudEvents too. One that this release could not declare
-    stays as it is."""
+    """Returns a copy of ``format`` that also applies to CloudEvents, as in the release ``deacb9c``. A format that this old
+    release could not declare is returned unchanged."""
     if not isinstance(format.type, str) or format.data is not None:
         return format
     format = copy.copy(format)
@@ -253,19 +259,22 @@ _object = msgspec.json.Decoder(dict[str, msgspec.Raw])
 _list = msgspec.json.Decoder(list[msgspec.Raw])
 
 
-def _needed(message: Message, fields: dict[str, msgspec.Raw], what: str, rule: Rule | None, reason: str = "undecodable") -> str:
-    """Returns the text that a rule finds. Raises Undecodable if it finds none, or one that CloudEvents does not allow."""
-    found = _found(message, fields, what, rule, reason)
-    if not isinstance(found, str) or not is_name(found):
-        said = f"field {rule!r}" if isinstance(rule, str) else getattr(rule, "__name__", "function")
+def _required_value(
+    message: Message, fields: dict[str, msgspec.Raw], what: str, rule: Rule | None, reason: str = "undecodable"
+) -> str:
+    """Returns the text that ``rule`` extracts from a foreign message. Raises Undecodable if there is none, or if CloudEvents
+    does not allow it."""
+    value = _apply_rule(message, fields, what, rule, reason)
+    if not isinstance(value, str) or not is_name(value):
+        rule_name = f"field {rule!r}" if isinstance(rule, str) else getattr(rule, "__name__", "function")
         raise Undecodable(
-            f"record {_position(message)}: its {what} rule ({said}) gives no {what} of 1 to {ATTRIBUTE_MAX} bytes of text",
+            f"record {_position(message)}: its {what} rule ({rule_name}) gives no {what} of 1 to {ATTRIBUTE_MAX} bytes of text",
             reason=reason,
         )
-    return found
+    return value
 
 
-def _found(
+def _apply_rule(
     message: Message,
     fields: dict[str, msgspec.Raw],
     what: str,
@@ -277,12 +286,12 @@ def _found(
     if isinstance(rule, str):
         return _text(_field(fields, rule))
     try:
-        found: object = rule(message)
-        if found is None or isinstance(found, str):
-            return found
-        if type(found) is int:
-            return str(found)
-        raise TypeError(f"it must return text or a whole number, not {type(found).__name__}")
+        value: object = rule(message)
+        if value is None or isinstance(value, str):
+            return value
+        if type(value) is int:
+            return str(value)
+        raise TypeError(f"it must return text or a whole number, not {type(value).__name__}")
     except Exception as error:
         name = getattr(rule, "__name__", "function")
         raise Undecodable(f"record {_position(message)}: the {what} rule {name} raised {error!r}", reason=reason) from error
@@ -330,7 +339,7 @@ def _text(raw: msgspec.Raw | None) -> str | None:
     return None
 
 
-def _other(fields: dict[str, msgspec.Raw], rule: Rule) -> str | None:
+def _non_text_value(fields: dict[str, msgspec.Raw], rule: Rule) -> str | None:
     """Returns a field that is neither text nor an integer: ``4711.0`` as ``4711``, any other value as its canonical JSON.
     Returns None for a function, an absent field and null."""
     raw = _field(fields, rule) if isinstance(rule, str) else None
@@ -342,8 +351,9 @@ def _other(fields: dict[str, msgspec.Raw], rule: Rule) -> str | None:
     return digits.rstrip("0").rstrip(".") if "." in digits else digits
 
 
-def _exactly(number: str, unit: timedelta) -> str:
-    """Formats a number with a fraction as ``_as_text`` does a whole one, to the microsecond."""
+def _fractional_time_text(number: str, unit: timedelta) -> str:
+    """Formats a fractional number of time units since 1970 as an RFC 3339 time, to the microsecond. Other text stays
+    unchanged."""
     if not _NUMBER.fullmatch(number):
         return number
     micros = str(int(Decimal(number) * (unit // timedelta.resolution)))

@@ -20,7 +20,7 @@ _VERSION_AND_VARIANT = 7 << 76 | 0b10 << 62
 
 
 class _Clock:
-    """Holds the last id's millisecond and counter. There is one per process; a forked child starts its own."""
+    """Holds the millisecond and the counter of the last UUIDv7. Each process has one, and a forked child starts its own."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -80,6 +80,7 @@ def instance_id(source: str, id: str, consumer: str) -> str:
 
 
 def saga_event_id(instance: str, cause: str, type: str, ordinal: int) -> str:
-    """Derives the id of the ``ordinal``-th event of this type that an instance emits for ``cause``: a step's name, ``finished``
-    or ``aborted``. An inbox compares no types, so another outcome with an equal body needs another id."""
+    """Derives the id of the ``ordinal``-th event of this type that a saga instance emits for ``cause``: a step's name,
+    ``finished`` or ``aborted``. The type is included because an inbox compares no types, so another outcome with an equal body
+    needs another id."""
     return derived_id(instance, cause, type, ordinal)

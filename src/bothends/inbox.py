@@ -35,7 +35,7 @@ InboxState = Literal["unseen", "parked", "processed", "dead"]
 _Work = Callable[[MarkerSteps], Steps[T]]
 
 RESULT_MAX = 1_048_576
-"""Bytes of a stored result."""
+"""The most bytes in a stored result."""
 _NAME_MAX = 255
 _STATES: dict[str, InboxState] = {"p": "processed", "k": "parked", "d": "dead", "x": "dead"}
 
@@ -129,8 +129,8 @@ class Inbox:
 
         Raises NoResult if none is stored, and Undecodable if it does not fit ``type``.
         """
-        found: T = self._join(tx, functools.partial(_reading, self._key(consumer, source, id), type), writes=False)
-        return found
+        value: T = self._join(tx, functools.partial(_reading, self._key(consumer, source, id), type), writes=False)
+        return value
 
     async def result_async(self, tx: AsyncTransaction, consumer: str, *, id: str, source: str = "", type: type[T]) -> T:
         """Returns a result as ``result`` does, with its parameters, for asynchronous handles."""
@@ -160,7 +160,7 @@ class Inbox:
     def alias(self, consumer: str, *former: str) -> None:
         """Lets ``consumer`` go on with the rows that it wrote under a ``former`` name: ``"bills"``, or ``"shop.bills"`` if the
         service was renamed. Call it before the first ``add``. ``Service.consumer`` calls it with its ``aliases``."""
-        names = [name for one in former for name in (f"{self._service.name}.{one}", one)]
+        names = [name for old_name in former for name in (f"{self._service.name}.{old_name}", old_name)]
         self._former[consumer] = (*self._former.get(consumer, ()), *names)
 
     def once(
@@ -232,9 +232,9 @@ class Inbox:
                 await self._join_async(tx, functools.partial(_finishing, key, value, returned()))
                 return value
 
-        made: Any = functools.wraps(function)(awaited if inspect.iscoroutinefunction(function) else plain)
-        made.__signature__ = outer
-        return made
+        wrapper: Any = functools.wraps(function)(awaited if inspect.iscoroutinefunction(function) else plain)
+        wrapper.__signature__ = outer
+        return wrapper
 
     def _key(self, consumer: str, source: str, id: str) -> MarkerKey:
         check_consumer_name(consumer)
@@ -259,7 +259,8 @@ class Inbox:
 
 
 class MustAwait(Coroutine[Any, Any, bool]):
-    """A coroutine without a truth value. A plain one is true, so that a forgotten ``await`` would let every copy through."""
+    """Wraps a coroutine so that testing its truth value raises TypeError. A plain coroutine is truthy, so a forgotten ``await``
+    in an ``if`` would let every duplicate through."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, bool], call: str) -> None:
         self._coroutine = coroutine
@@ -289,7 +290,7 @@ def _handle(tx: Any, *, asynchronous: bool) -> Any:
 
 
 def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None, wait: bool) -> _Work[bool]:
-    """Checks the arguments of ``add`` at once, and returns its steps."""
+    """Validates the arguments of ``inbox.add`` at once, and returns the step function that records the message."""
     if not isinstance(keep, timedelta | None):
         raise ConfigError(f"{key.consumer}: keep={keep!r} has no unit; give a timedelta, such as timedelta(days=7)")
     keep_s = math.inf if keep is None else keep.total_seconds()
@@ -320,21 +321,22 @@ def _setting(key: MarkerKey, stored: bytes, markers: MarkerSteps) -> Steps[None]
         raise InvalidEvent(f"{key.consumer} cannot store a result for {key.id!r}: store it once, after inbox.add returned True")
 
 
-def _finishing(key: MarkerKey, value: object, kind: Any, markers: MarkerSteps) -> Steps[None]:
-    """Stores the result of a decorated function. It runs a statement even for None: if the function has swallowed an error
-    of PostgreSQL, that statement fails, while COMMIT would roll back in silence."""
-    if value is not None and (yield from markers.set_result(key, _stored(value, kind))):
+def _finishing(key: MarkerKey, value: object, result_type: Any, markers: MarkerSteps) -> Steps[None]:
+    """Stores the result of a function that is decorated with ``inbox.once``. Runs a statement even for None: if the function
+    has swallowed a PostgreSQL error, that statement fails, whereas COMMIT would roll back silently."""
+    if value is not None and (yield from markers.set_result(key, _stored(value, result_type))):
         return
     if (yield from markers.read(key)) is None:
         raise HandlerEndedTransaction(
             f"{key.consumer}: the function has rolled back the inbox row of {key.id!r}; raise an error or use a savepoint"
         )
     if value is not None:
-        yield from _setting(key, _stored(value, kind), markers)  # a worker has just taken over the consumer
+        yield from _setting(key, _stored(value, result_type), markers)  # a worker has just taken over the consumer
 
 
 def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:
-    """Returns the signature that callers and frameworks see."""
+    """Returns the signature of an ``inbox.once`` function without its first parameter, the transaction. Callers and frameworks
+    see this signature."""
     signature = inspect.signature(function)
     parameters = list(signature.parameters.values())
     if not parameters or parameters[0].name == "self" or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:
@@ -345,12 +347,12 @@ def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:
     return signature.replace(parameters=parameters[1:])
 
 
-def _reading(key: MarkerKey, kind: Any, markers: MarkerSteps, *, optional: bool = False) -> Steps[Any]:
+def _reading(key: MarkerKey, result_type: Any, markers: MarkerSteps, *, optional: bool = False) -> Steps[Any]:
     known = yield from markers.read(key)
     if known is not None and known.result == erased.RESULT:
         raise NoResult(f"{key.consumer} has handled {key.id!r}, and an operator has erased its result; go on without it")
     if known is not None and known.result is not None:
-        return codec_for(kind).decode(known.result)
+        return codec_for(result_type).decode(known.result)
     if optional:
         return None
     raise NoResult(f"{key.consumer} has no result for {key.id!r}: store one with result= or set_result, beside inbox.add")
@@ -361,8 +363,8 @@ def _state(key: MarkerKey, markers: MarkerSteps) -> Steps[InboxState]:
     return "unseen" if known is None else _STATES[known.state]
 
 
-def _stored(result: object, kind: Any = Any) -> bytes:
-    stored = encode(result) if kind is Any else codec_for(kind).encode(result)
+def _stored(result: object, result_type: Any = Any) -> bytes:
+    stored = encode(result) if result_type is Any else codec_for(result_type).encode(result)
     if len(stored) > RESULT_MAX:
         raise InvalidEvent(f"the result has {len(stored)} bytes, and {RESULT_MAX} are allowed; store a reference to it instead")
     return stored

@@ -28,7 +28,7 @@ class RecordPosition(NamedTuple):
 
 
 position_of: Callable[[tuple[str, int, int]], RecordPosition] = functools.partial(tuple.__new__, RecordPosition)
-"""Makes a position in half the time of the class, for loops over many records."""
+"""Builds a ``RecordPosition`` from a tuple in half the time of the constructor, for loops over many records."""
 
 
 @like_dataclass
@@ -81,7 +81,8 @@ class Record(Struct, frozen=True):
     timestamp_ms: int
     """The record's timestamp, set by the broker or the producer, in Unix milliseconds; -1 if unknown."""
     log: str = ""
-    """The topic's id. It tells a topic from an earlier, deleted one with the same name, whose offsets were the same."""
+    """The topic's id. It distinguishes a topic from an earlier, deleted topic with the same name, whose offsets were the
+    same."""
 
 
 if TYPE_CHECKING:

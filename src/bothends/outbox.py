@@ -171,9 +171,11 @@ class Outbox:
             ConfigError: If the database does not support ``relay_source``.
         """
         handle = handle_of(tx, asynchronous=False)
-        handed_over: Any = tx
+        context: Any = tx
+        # A handler passed its ctx. The event is buffered and written just before the run commits. Its default id is the same on
+        # every run of the message.
         if handle.name == "context":
-            return handed_over._add(  # type: ignore[no-any-return]
+            return context._add(  # type: ignore[no-any-return]
                 event,
                 key=key,
                 type=type,
@@ -188,8 +190,8 @@ class Outbox:
                 delay=delay,
                 deliver_at=deliver_at,
             )
-        # Does what _row does, without a dict of the options: packing and unpacking it costs 2 microseconds.
-        made = outbox_row(
+        # This repeats ``_row`` without a dict of the options, because packing and unpacking that dict costs 2 microseconds.
+        row = outbox_row(
             event,
             self.source,
             self._topic,
@@ -208,14 +210,18 @@ class Outbox:
             delay=delay,
             deliver_at=deliver_at,
         )
-        self._check_and_trace(made)
+        self._check_and_trace(row)
+        # An SQLAlchemy session has a commit hook, which wakes the relays on this machine. Without it, the event would wait for
+        # the relay's next poll.
         if handle.name in _SESSIONS:
-            watch_session(tx, handle, self.schema, made.type)
-        if handle.name != "psycopg" or (statement := self._plain(made)) is None:
-            join(tx, self._adding([made]))
+            watch_session(tx, handle, self.schema, row.type)
+        # Fast path: on psycopg an ordinary event takes one statement whose result is not needed. An event with the caller's own
+        # id, or with strict order, needs more and takes the general path.
+        if handle.name != "psycopg" or (statement := self._plain(row)) is None:
+            join(tx, self._adding([row]))
         else:
             tell_psycopg(tx, statement)
-        return made.id
+        return row.id
 
     def add_async(
         self,
@@ -256,10 +262,12 @@ class Outbox:
             "deliver_at": deliver_at,
         }
         if handle.name == "context":
-            handed_over: Any = tx
-            return _already(handed_over._add(event, **options))
-        made = self._row(event, options)
-        return self._write(tx, handle, [made], made.id)
+            context: Any = tx
+            return _completed(context._add(event, **options))
+        # Validate and encode now, and not in the coroutine. An invalid event then raises at the call, and changes that are made
+        # to the object before the await do not reach the stored event.
+        row = self._row(event, options)
+        return self._write(tx, handle, [row], row.id)
 
     def add_many(self, tx: SyncTransaction, events: Iterable[object]) -> list[EventId]:
         """Adds many events to the open transaction of ``tx``, in their order, with one statement for each 500.
@@ -272,58 +280,63 @@ class Outbox:
         the option ``id``, since ``add_many`` generates the ids.
         """
         handle = handle_of(tx, asynchronous=False)
-        handed_over: Any = tx
+        context: Any = tx
         if handle.name == "context":
-            return [handed_over._add(event, **options) for event, options in _pairs(events)]
-        made = self._rows(events)
-        if not made:
+            return [context._add(event, **options) for event, options in _pairs(events)]
+        # Encode all events before the first write. If a later event is invalid, none of them is in the transaction.
+        rows = self._rows(events)
+        if not rows:
             return []
-        watch_session(tx, handle, self.schema, made[0].type)
-        join(tx, self._adding(made))
-        return [one.id for one in made]
+        watch_session(tx, handle, self.schema, rows[0].type)
+        join(tx, self._adding(rows))
+        return [row.id for row in rows]
 
     def add_many_async(self, tx: AsyncTransaction, events: Iterable[object]) -> Coroutine[Any, Any, list[EventId]]:
         """Adds many events as ``add_many`` does, with its parameters, for asynchronous handles. It checks and
         writes at the same moments as ``add_async``."""
         handle = handle_of(tx, asynchronous=True)
         if handle.name == "context":
-            handed_over: Any = tx
-            return _already([handed_over._add(event, **options) for event, options in _pairs(events)])
-        made = self._rows(events)
-        ids = [one.id for one in made]
-        return self._write(tx, handle, made, ids) if made else _already(ids)
+            context: Any = tx
+            return _completed([context._add(event, **options) for event, options in _pairs(events)])
+        rows = self._rows(events)
+        ids = [row.id for row in rows]
+        return self._write(tx, handle, rows, ids) if rows else _completed(ids)
 
     def _rows(self, events: Iterable[object]) -> list[OutboxRow]:
-        made: list[OutboxRow] = []
+        rows: list[OutboxRow] = []
         for event, options in _pairs(events):
             try:
-                made.append(self._row(event, options))
+                rows.append(self._row(event, options))
             except (AddError, TypeError) as error:
-                error.add_note(f"it is number {len(made)} (from 0) of add_many; nothing was written")
+                error.add_note(f"it is number {len(rows)} (from 0) of add_many; nothing was written")
                 raise
-        return made
+        return rows
 
     def _row(self, event: object, options: dict[str, Any]) -> OutboxRow:
-        made = outbox_row(event, self.source, self._topic, self.repeated_headers, self.format, **options)
-        self._check_and_trace(made)
-        return made
+        row = outbox_row(event, self.source, self._topic, self.repeated_headers, self.format, **options)
+        self._check_and_trace(row)
+        return row
 
-    def _check_and_trace(self, made: OutboxRow) -> None:
-        if self._by_message is not False or self._debezium or made.headers or len(made.body or b"") > SMALL:
-            self.check(made)
+    def _check_and_trace(self, row: OutboxRow) -> None:
+        # Skip ``check`` only for a small event without headers, in table mode and without Debezium. ``is not False`` also
+        # catches None: the first event must go through ``check``, which reads the setting ``relay_source``.
+        if self._by_message is not False or self._debezium or row.headers or len(row.body or b"") > SMALL:
+            self.check(row)
         if (spans := traces.active()) is not None:
-            spans.create(made)
+            # This writes the span's context into the row, so it must happen before the row is inserted.
+            spans.create(row)
 
     def tell(self, relay_source: Source, broker_url: str | None = None) -> None:
         """Sets ``relay_source`` and ``broker_url``, for a process that has read them with its command-line flags."""
         if broker_url is not None:
             self._limit = BrokerLimit(lambda: broker_url)
         self._by_message = relay_source == "message"
+        # The cached steps were chosen for the previous source. If they stayed, events would still be written there.
         self._groups = {}
 
     def check(self, made: OutboxRow) -> None:
-        """Raises InvalidEvent if the event of the row ``made`` is too large for the broker, or needs what
-        ``relay_source="message"`` or Debezium cannot do. Raises ConfigError if the service has both of these."""
+        """Raises InvalidEvent if the event in the row ``made`` is too large for the broker, or uses an option that
+        ``relay_source="message"`` or Debezium does not support. Raises ConfigError if the service is configured for both."""
         if self._by_message is None:
             self._read_source()
         if self._debezium:
@@ -351,6 +364,7 @@ class Outbox:
         Options that ``relay_source="message"`` refuses are still refused.
         """
         self._kept = self._kept + 1
+        # Forget the cached steps here and at the end, or ``_group`` would keep returning those chosen before the switch.
         self._groups = {}
         try:
             yield
@@ -358,10 +372,10 @@ class Outbox:
             self._kept = self._kept - 1
             self._groups = {}
 
-    def _plain(self, made: OutboxRow) -> Sql | None:
+    def _plain(self, row: OutboxRow) -> Sql | None:
         """Returns the single statement that adds an event to PostgreSQL, if one is enough."""
         group: Any = self._group("postgresql")
-        return group.plain(made)  # type: ignore[no-any-return]
+        return group.plain(row)  # type: ignore[no-any-return]
 
     def _insert(self, event: object, options: AddOptions) -> tuple[EventId, Sql] | None:
         """Returns an event's id and its INSERT on PostgreSQL, for a caller that makes it part of another statement. The event
@@ -370,35 +384,37 @@ class Outbox:
             self._read_source()
         if self._by_message:
             return None
-        made = self._row(event, dict(options))
-        statement = self._plain(made)
+        row = self._row(event, dict(options))
+        statement = self._plain(row)
         assert statement is not None
-        return made.id, statement
+        return row.id, statement
 
     def _read_source(self) -> None:
         from bothends.config.resolving import relay_source
 
         self.tell(relay_source(self.service, self._relay_source))
 
-    def _adding(self, made: Sequence[OutboxRow]) -> Callable[[Dialect], Steps[None]]:
-        return lambda dialect: self._group(dialect).add(made)
+    def _adding(self, rows: Sequence[OutboxRow]) -> Callable[[Dialect], Steps[None]]:
+        return lambda dialect: self._group(dialect).add(rows)
 
     def _group(self, dialect: Dialect) -> OutboxSteps:
         if dialect not in self._groups:
-            store = open_store(f"{dialect}://", self.schema)  # for its steps: the connection is the caller's
+            # This store never connects. It only supplies the SQL steps, which run on the caller's connection.
+            store = open_store(f"{dialect}://", self.schema)
             self._groups[dialect] = store.messages if self._by_message and not self._kept else store.outbox
         return self._groups[dialect]
 
-    def _write(self, tx: Any, handle: Handle, made: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
+    def _write(self, tx: Any, handle: Handle, rows: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
         def steps(dialect: Dialect) -> Steps[T]:
-            yield from self._group(dialect).add(made)
+            yield from self._group(dialect).add(rows)
             return ids
 
-        return join_when_awaited(tx, handle, steps, schema=self.schema, type=made[0].type, call="outbox.add_async")
+        return join_when_awaited(tx, handle, steps, schema=self.schema, type=rows[0].type, call="outbox.add_async")
 
 
 def watch_session(tx: Any, handle: Handle, schema: str, type: str) -> None:
-    """If ``tx`` is a synchronous session, lets its commit wake the relays, and logs ``type`` if it ends without one."""
+    """Hooks into ``tx`` if it is a synchronous SQLAlchemy session, so that its commit wakes the relays. If the session ends
+    without a commit, the event ``type`` is logged."""
     if handle.name in _SESSIONS:
         from bothends.integrations import sessions
 
@@ -408,8 +424,8 @@ def watch_session(tx: Any, handle: Handle, schema: str, type: str) -> None:
 def join_when_awaited(
     tx: Any, handle: Handle, work: Callable[[Dialect], Steps[T]], *, schema: str, type: str, call: str
 ) -> Coroutine[Any, Any, T]:
-    """Returns the coroutine that does ``work`` on an asynchronous handle. If it is not awaited, a commit of SQLAlchemy fails
-    and names ``type``, and a handler's run fails and names ``call``."""
+    """Returns the coroutine that runs the step function ``work`` in the transaction of an asynchronous handle. If the coroutine
+    is never awaited, an SQLAlchemy commit fails and names ``type``, and a handler's run fails and names ``call``."""
     # A handler's session or connection has this hook: with it the worker checks that the handler awaits the call.
     expect = getattr(tx, "bothends_expects", None)
     started: Callable[[], object] | None = None
@@ -418,6 +434,8 @@ def join_when_awaited(
 
         session = (tx() if handle.name == "registry" else tx).sync_session
         sessions.watch(session, schema, type)
+        # From now until the coroutine starts, a commit raises EventNotAwaited. Otherwise a caller who forgot ``await`` would
+        # commit the business data without the event.
         started = sessions.expect(session, type)
     elif handle.name == "sqlalchemy" and expect is None and tx.sync_connection is not None:
         from bothends.integrations import connections
@@ -432,16 +450,17 @@ def join_when_awaited(
     return write() if expect is None else expect(call, write())
 
 
-async def _already(ids: T) -> T:
+async def _completed(ids: T) -> T:
     return ids
 
 
 def _pairs(events: Iterable[object]) -> Iterator[tuple[object, dict[str, Any]]]:
-    for number, one in enumerate(events):
-        if one.__class__ is not tuple:
-            yield one, {}
+    for number, item in enumerate(events):
+        # Only an exact tuple is a pair of an event and its options. Any other object is taken as the event itself.
+        if item.__class__ is not tuple:
+            yield item, {}
             continue
-        pair: Any = one
+        pair: Any = item
         if len(pair) != 2 or not isinstance(pair[1], Mapping):
             raise TypeError(f"add_many: number {number} (from 0) is a tuple, but no pair (event, options)")
         if unknown := sorted(set(pair[1]) - AddOptions.__annotations__.keys()):

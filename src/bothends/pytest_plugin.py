@@ -23,7 +23,8 @@ pytest_plugins = ["bothends.explorer.pytest_plugin"]
 
 @pytest.fixture(scope="session", autouse=True)
 def _bothends_old_plugin(request: pytest.FixtureRequest) -> None:
-    """Warns at the line that names this plug-in. No stack leads there, since pytest imports it."""
+    """Emits the deprecation warning at the user's line that names this plug-in. That line is on no stack, since pytest imports
+    the plug-in."""
     modules: list[Any] = [*request.config.pluginmanager.get_plugins()]
     modules += [getattr(item, "module", None) for item in request.session.items]
     files = (str(module.__file__) for module in modules if __name__ in getattr(module, "pytest_plugins", ()))

@@ -1,4 +1,5 @@
-"""Calls a schema registry that has Confluent's API. Calls run in threads, so a silent registry blocks no relay or worker."""
+"""Calls a schema registry that has Confluent's API. Calls run in threads, so a registry that hangs blocks no relay or
+worker."""
 
 from __future__ import annotations
 
@@ -26,17 +27,18 @@ _NO_SUBJECT, _NO_VERSION, _NO_SCHEMA = 40401, 40402, 40403
 
 
 class Registry:
-    """One registry. Without a URL every call fails, and says which setting is missing."""
+    """A client for one schema registry. Without a URL every call fails, and says which setting is missing."""
 
     def __init__(self, url: str | None) -> None:
         self.url = address_of(url).rstrip("/") if url else ""
-        """Without user and password."""
+        """The registry's URL without user and password."""
         self._user = unquote(parts_of(url or "")[0])
         self._calls: dict[Hashable, Future[Any]] = {}
         self._lock = threading.Lock()
 
     def register(self, subject: str, kind: str, text: str, *, wait_s: float) -> int | None:
-        """Returns the schema's id, or None if the call is still running after ``wait_s``. Raises RegistryError."""
+        """Registers a schema under ``subject`` and returns its id, or None if the call is still running after ``wait_s``.
+        Raises RegistryError."""
         path = f"/subjects/{quote(subject, safe='')}/versions"
         request = {"schemaType": kind, "schema": text}
         return self._cached((subject, text), lambda: int(self._call(path, "id", request)), wait_s)
@@ -47,25 +49,25 @@ class Registry:
 
         def fetch() -> bytes:
             if isinstance(id, UUID):  # a registry without GUIDs answers with the code 404, or Apicurio with 0
-                found = self._call(f"/schemas/guids/{id}", "schema", missing=(_NO_SCHEMA, 404, 0))
+                text = self._call(f"/schemas/guids/{id}", "schema", missing=(_NO_SCHEMA, 404, 0))
             else:
-                found = self._call(f"/schemas/ids/{id}", "schema", missing=(_NO_SCHEMA,)) if id > 0 else None
-            if found is None or (fingerprint is not None and fingerprint != _fingerprint(str(found))):
+                text = self._call(f"/schemas/ids/{id}", "schema", missing=(_NO_SCHEMA,)) if id > 0 else None
+            if text is None or (fingerprint is not None and fingerprint != _fingerprint(str(text))):
                 raise Undecodable(
-                    f"{self.url} has {'no' if found is None else 'another'} schema with the id {id}; restore the schema, or "
+                    f"{self.url} has {'no' if text is None else 'another'} schema with the id {id}; restore the schema, or "
                     f"set registry_url to the producer's registry, then redrive",
                     reason="schema",
                 )
-            return str(found).encode()
+            return str(text).encode()
 
         return self._cached((id, fingerprint), fetch, 0.0)
 
     def ping(self) -> None:
-        """Raises RegistryError unless the registry answers this user."""
+        """Raises RegistryError unless the registry is reachable and accepts the credentials."""
         self._call("/config", "compatibilityLevel")
 
     def verdict(self, subject: str, kind: str, text: str) -> tuple[bool, str]:
-        """Returns whether the registry would accept a schema, and its mode for the subject. Registers nothing."""
+        """Returns whether the registry would accept a schema, and the subject's compatibility mode. Registers nothing."""
         name = quote(subject, safe="")
         request = {"schemaType": kind, "schema": text}
         mode = self._call(f"/config/{name}?defaultToGlobal=true", "compatibilityLevel", missing=(_NO_SUBJECT,)) or self._call(
@@ -75,7 +77,8 @@ class Registry:
         return self._call(path, "is_compatible", request, missing=(_NO_SUBJECT, _NO_VERSION)) is not False, mode
 
     def _cached(self, key: Hashable, call: Callable[[], T], wait_s: float) -> T | None:
-        """Runs ``call`` in a thread, once for all callers. A result is kept; an error is raised and forgotten."""
+        """Runs ``call`` in a thread, once for all callers with the same ``key``, and returns its result, or None if it takes
+        longer than ``wait_s``. A result is cached. An error is raised and not cached."""
         with self._lock:
             future: Future[T] | None = self._calls.get(key)
             if future is None:
@@ -95,8 +98,8 @@ class Registry:
         return future.result()
 
     def _call(self, path: str, field: str, request: object = None, *, missing: tuple[int, ...] = ()) -> Any:
-        """Returns one field of the answer, or None for one of the error codes ``missing``. A bare 404 is an error, since a
-        wrong URL or a proxy gives it too."""
+        """Calls the registry and returns one ``field`` of its answer, or None for one of the error codes in ``missing``. A 404
+        without such a code is an error, since a wrong URL or a proxy gives it too."""
         status, body = self._exchange(path, request)
         try:
             answer = json.loads(body)

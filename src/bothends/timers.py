@@ -123,10 +123,11 @@ class Timers:
         return cancel_on(self, tx, name)
 
     def _join(self, tx: object, call: str, work: Callable[[TimerSteps], Steps[T]]) -> Any:
-        """Returns the result of ``work``, or for an asynchronous handle a coroutine."""
+        """Runs the step function ``work`` in the transaction of ``tx``. Returns its result, or a coroutine for an asynchronous
+        handle."""
         schema = self._outbox.schema
-        kind: type = type(tx)
-        handle = handle_of_class(kind)
+        tx_class: type = type(tx)
+        handle = handle_of_class(tx_class)
         assert handle is not None
 
         def steps(dialect: Dialect) -> Steps[T]:
@@ -141,12 +142,13 @@ class Timers:
 
 
 def set_on(timers: Timers, tx: object, call: TimerCall, row: OutboxRow) -> Any:
-    """Sets a timer with a checked event on a session or connection. Returns a coroutine for an asynchronous one."""
+    """Sets a timer, whose event ``row`` is already validated, in the transaction of a session or connection. Returns a
+    coroutine if ``tx`` is asynchronous."""
     return timers._join(tx, "timers.set", lambda steps: steps.set(call.name, row, call.times))
 
 
 def cancel_on(timers: Timers, tx: object, name: str) -> Any:
-    """Cancels a timer likewise."""
+    """Cancels a timer in the transaction of a session or connection. Returns a coroutine if ``tx`` is asynchronous."""
     done = timers._join(tx, "timers.cancel", lambda steps: steps.cancel(timers._outbox.source, name))
     return done if isinstance(done, bool) else MustAwait(done, "timers.cancel")
 

@@ -68,10 +68,10 @@ def _registering(way: Literal["up", "down"], old: EventType, new: EventType, may
 
 def chain(event: EventType, way: Literal["up", "down"]) -> list[EventType]:
     """Returns ``event`` and the older versions that upcasters, or downcasters, link to it; the newest first."""
-    found = [event]
-    while (cast := found[-1].casts.get(way)) is not None:
-        found.append(cast.older)
-    return found
+    versions = [event]
+    while (cast := versions[-1].casts.get(way)) is not None:
+        versions.append(cast.older)
+    return versions
 
 
 def check_upcasters(event: EventType) -> None:

@@ -1,7 +1,7 @@
-"""Joins the features to the engine. Every relay, worker and status of the package gets its hooks from here: those of the
-commands, the test kit, the explorer and the demo alike.
+"""Connects the features to the engine. Every relay, worker and status report gets its hooks from here, whether it runs in a
+command, the test kit, the explorer or the demo.
 
-A feature is imported when it is first asked for, so that a process loads only what its role needs.
+A feature is imported when it is first needed, so that a process loads only what its role requires.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ _SAGA_TRANSACTION_S = 0.2
 
 
 def import_features() -> None:
-    """Imports now what relays and workers would import at their start."""
+    """Imports, ahead of time, the feature modules that relays and workers would import when they start."""
     for module in ("legacy.carry_over", "verification.relay_hooks", "verification.verifier"):
         import_module(f"bothends.{module}")
 
 
 def relay_hooks(store: Store, pipeline: Pipeline) -> RelayHooks:
-    """The ``hooks`` of a ``Relay``."""
+    """Returns the hooks through which a relay keeps published events and sends their manifests."""
     from bothends.verification.relay_hooks import VerificationHooks
 
     return VerificationHooks(store, pipeline)
 
 
 def status_hooks() -> StatusHooks:
-    """The ``hooks`` of the status, its findings, gauges and alerts."""
+    """Returns the hooks through which lost-event detection and sagas add to the status, its findings, gauges and alerts."""
     from bothends.admin.hooks import JoinedHooks
     from bothends.sagas.status_hooks import SagaStatusHooks
     from bothends.verification.status_hooks import VerificationStatus
@@ -54,20 +54,21 @@ def status_hooks() -> StatusHooks:
 
 
 def upgrade(consumer: Consumer, name: str, row: Recorded, store: Store, connection: Connection, broker: Broker) -> Upgrade:
-    """The ``upgrade`` of a ``Worker``."""
+    """Returns the object with which a worker carries a consumer's data over from the first release."""
     from bothends.legacy.carry_over import CarryOver
 
     return CarryOver(consumer, name, row, store, connection, broker)
 
 
 def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> float:
-    """The ``transaction_s`` of a ``Worker``. A saga's transaction locks only its instances, so it can be long. Larger batches
-    of a saga also make those of its receivers larger."""
+    """Returns how many seconds a worker's transaction may take: ``setting``, but at least 0.2 for a saga on a database with
+    concurrent writers. A saga's transaction locks only its instances, so it can be long. Larger batches of a saga also make the
+    batches of its receivers larger."""
     return max(setting, _SAGA_TRANSACTION_S) if consumer.saga is not None and store.dialect.many_writers else setting
 
 
 class WorkerThreads:
-    """Makes the threads that features run beside the workers of one process."""
+    """Creates the threads that features run beside the workers of one process: lost-event verification and saga deadlines."""
 
     def __init__(self) -> None:
         self._verifiers: dict[tuple[Host, str], Verifier] = {}
@@ -76,8 +77,9 @@ class WorkerThreads:
     def add(
         self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, *, create_queues: bool
     ) -> _Threads:
-        """Returns, by name, the threads that must run for ``worker`` besides those returned before. ``open_broker`` returns a
-        client of their own; without it they use the worker's."""
+        """Returns, by name, the new feature threads that must be started for ``worker``. Threads that were returned before are
+        shared, and not returned again. ``open_broker`` opens a separate broker client for them; without it they use the
+        worker's."""
         threads = self._add_to_verifier(worker, broker_url, open_broker, create_queues)
         return threads if worker.consumer.saga is None else threads | self._add_to_deadlines(worker, broker_url, open_broker)
 

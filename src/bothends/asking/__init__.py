@@ -1,1 +1,2 @@
-"""The caller's side of requests: ``Service.ask``. It uses only the database; relay and workers do the rest (ADR 36)."""
+"""The caller's side of request and reply: ``Service.ask``. It uses only the database, and the relay and the workers do the rest
+(ADR 36)."""

@@ -1,4 +1,5 @@
-"""Sends the requests of one service and waits for their replies: one thread and one connection, however many wait."""
+"""Sends the requests of one service and waits for their replies. It uses one thread and one connection, however many callers
+wait."""
 
 from __future__ import annotations
 
@@ -29,8 +30,8 @@ __all__ = ["Caller", "DatabaseCaller"]
 
 IN_FLIGHT_MAX = 10_000
 _SEND_MAX = 50
-"""Requests that are written before replies are looked for again."""
-_LOOK_MIN_S, _LOOK_MAX_S = 0.003, 0.05
+"""The most requests that are written before replies are polled again."""
+_POLL_MIN_S, _POLL_MAX_S = 0.003, 0.05
 _RECONNECT_S = 0.2
 _IDLE_S = 2.0
 """Seconds without a request after which the thread ends, and closes its connection."""
@@ -39,7 +40,7 @@ _GRACE_S = 0.5
 
 
 class Caller(Protocol):
-    """Does the work behind ``Service.ask``. The test kit puts its own in place."""
+    """Sends a request and waits for its reply, for ``Service.ask``. The test kit substitutes its own implementation."""
 
     def ask(self, request: Request) -> Any: ...
 
@@ -47,14 +48,15 @@ class Caller(Protocol):
 
 
 class DatabaseCaller:
-    """Implements ``Caller``. Any thread and any event loop may use it."""
+    """Sends the requests of ``Service.ask`` through the outbox, and polls the database for their replies. Any thread and any
+    event loop may use it."""
 
     def __init__(self, service: Configured, schema: str, settings: Settings | None = None) -> None:
         self._service = service
         self._schema = schema
         self._settings = settings
         self._pollers: dict[int, _Poller] = {}
-        """By process id: a forked child has neither its parent's thread nor a right to its connection."""
+        """The poller of each process id. A forked child does not have its parent's thread, and must not use its connection."""
 
     def ask(self, request: Request) -> Any:
         poller = self._poller()
@@ -83,16 +85,16 @@ class DatabaseCaller:
 
 
 class _Poller:
-    """Writes requests and looks for their replies, on a thread that runs while callers wait."""
+    """Writes requests to the database and polls for their replies, on a thread that runs while callers wait."""
 
     def __init__(self, store: Store, database: str, runtime_dir: str | None) -> None:
         self._store = store
         self._relays = (database, runtime_dir)
         self._lock = threading.Lock()
-        self._news = threading.Event()
+        self._wake_up = threading.Event()
         self._requests: dict[Request, None] = {}
         self._running = False
-        self._trouble = ""
+        self._database_problem = ""
         """Why the database cannot be used now, as a part of a timeout's message."""
 
     @contextmanager
@@ -103,7 +105,7 @@ class _Poller:
             if not self._running:
                 threading.Thread(target=self._run, name="bothends-ask", daemon=True, **empty_context()).start()
             self._requests[request], self._running = None, True
-        self._news.set()
+        self._wake_up.set()
         try:
             yield
         finally:
@@ -115,7 +117,7 @@ class _Poller:
             return request.answer(request.ended.result())
         locked = "" if self._store.dialect.many_writers else ": on SQLite, commit your own transaction before you ask"
         try:
-            return request.answer(None, f" ({self._trouble or 'the database does not answer'}{locked})")
+            return request.answer(None, f" ({self._database_problem or 'the database does not answer'}{locked})")
         except ReplyTimeout as timeout:
             request.note_outage(self._store, timeout)
             raise
@@ -131,7 +133,7 @@ class _Poller:
                     self._serve(connection)
             except Exception as error:
                 if _passes(error):
-                    self._trouble = str(error)
+                    self._database_problem = str(error)
                 else:
                     for request in self._open():
                         request.ended.set_exception(error)
@@ -142,27 +144,28 @@ class _Poller:
                     return
 
     def _serve(self, connection: Connection) -> None:
-        """Works until no caller has waited for a while. On a new connection each request is written again, since the answer
-        to a COMMIT may have been lost; its id keeps it from being sent twice."""
+        """Sends pending requests and polls for their replies, until no caller has waited for ``_IDLE_S``. On a new connection
+        each request is written again, since the answer to a COMMIT may have been lost. Its id keeps it from being sent
+        twice."""
         sent = set[Request]()
-        pause_s = _LOOK_MIN_S
-        while self._open() or self._news.wait(_IDLE_S):
-            self._news.clear()
+        pause_s = _POLL_MIN_S
+        while self._open() or self._wake_up.wait(_IDLE_S):
+            self._wake_up.clear()
             requests = self._open()
             new = [request for request in requests if request not in sent][:_SEND_MAX]
             for request in new:
                 self._send(connection, request)
             sent = {request for request in sent.intersection(requests).union(new) if not request.ended.done()}
             if sent:
-                ended = run(ended_requests(self._store.admin, requests[0].source, [one.id for one in sent]), connection)
+                ended = run(ended_requests(self._store.admin, requests[0].source, [request.id for request in sent]), connection)
                 for request in sent:
                     if request.id in ended:
                         if (reply := ended[request.id]) is not None:
                             run(request.record(self._store, reply), connection)
                         request.ended.set_result(reply)
-            self._trouble = ""
-            pause_s = _LOOK_MIN_S if new else min(_LOOK_MAX_S, pause_s * 1.2)
-            self._news.wait(pause_s)
+            self._database_problem = ""
+            pause_s = _POLL_MIN_S if new else min(_POLL_MAX_S, pause_s * 1.2)
+            self._wake_up.wait(pause_s)
 
     def _send(self, connection: Connection, request: Request) -> None:
         try:
@@ -184,5 +187,5 @@ class _Poller:
 
 
 def _passes(error: Exception) -> bool:
-    """Returns whether a later try may succeed."""
+    """Returns whether a database error is temporary, so that a later try may succeed."""
     return isinstance(error, StoreUnavailable) or fault_of(error) not in (None, StoreFault.OTHER)

@@ -25,11 +25,12 @@ _store = cache(open_store)
 
 @event(_TYPE)
 class _AnyReply(bytes):
-    """Any record of the topic. Its caller decodes it."""
+    """The undecoded body of any record in the reply topic. The caller that waits for the reply decodes it."""
 
 
 class _AnyRecord(ForeignJson):
-    """Gives every record the one type that has a handler here, even a CloudEvent, and leaves its headers as they are."""
+    """The format of the reply topic. It gives every record, even a CloudEvent, the single type that the reply consumer handles,
+    and leaves the headers unchanged."""
 
     def message(self, record: Record) -> Message:
         topic, partition, offset = record.origin
@@ -37,8 +38,8 @@ class _AnyRecord(ForeignJson):
 
 
 def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schema: str) -> None:
-    """Declares the consumer ``replies`` with ``consumer``, the service's method. It needs no inbox: the request's row
-    recognises copies, and counts them."""
+    """Declares the built-in consumer ``replies``, which stores each reply in its request's row. ``consumer`` is the method
+    ``Service.consumer``. It needs no inbox, because the request's row recognises and counts duplicates."""
     if not is_reply_topic(str(topic)):
         raise ConfigError(f"replies={topic!r} cannot be used; give the name of a topic that ends with '.replies'")
 

@@ -1,4 +1,5 @@
-"""Addresses a reply to the caller of a request. Workers answer with it, and so does an operator's command that gives one up."""
+"""Builds the outbox row that sends a reply to the caller of a request. Workers use it, and so does an operator's command that
+abandons a request."""
 
 from __future__ import annotations
 
@@ -33,15 +34,15 @@ def is_over(asked: Mapping[str, bytes], now: str, header: str = DEADLINE) -> boo
     """Returns whether a request with the headers ``asked`` has a deadline before ``now`` (RFC 3339)."""
     try:
         return datetime.fromisoformat(asked.get(header, b"").decode()) < datetime.fromisoformat(now)
-    except (ValueError, TypeError):  # no time with a time zone
+    except (ValueError, TypeError):  # The header is missing, or is not a time with a time zone.
         return False
 
 
 def reply_row(
     id: str, asked: Mapping[str, bytes], reply: Reply, *, source: str, allowed: Sequence[str], now: str
 ) -> OutboxRow | None:
-    """Returns the reply to the request ``id`` with the headers ``asked``. Logs, and returns None, if its address is not
-    among the patterns ``allowed``, or is no place for replies."""
+    """Returns the outbox row for the reply to the request ``id``, whose headers are ``asked``. Logs a warning and returns None
+    if the reply address does not match the patterns in ``allowed``, or is not a reply topic or queue."""
     topic = asked[REPLY_TO].decode(errors="replace")
     if not any(fnmatchcase(topic, pattern) for pattern in allowed):
         _log.warning(

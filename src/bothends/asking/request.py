@@ -53,7 +53,8 @@ def _without(fields: dict[str, msgspec.Raw], names: list[str]) -> bytes:
 
 
 class Request:
-    """One call of ``ask``. Making it raises the errors that need no database."""
+    """One call of ``Service.ask``: a command that waits for its reply. The constructor raises all errors that need no
+    database."""
 
     def __init__(
         self,
@@ -98,11 +99,12 @@ class Request:
             )
         self._run = asking if (asking := ASKING.get()) is not None and not asking.is_over() else None
         if self._run is not None:
-            self._run.names.append(ASK + self.id)  # first, so that a timeout either sees the request or prevents it
+            # Record the name before checking the run, so that a timeout of the run either sees this request or prevents it.
+            self._run.names.append(ASK + self.id)
             if not self._run.is_current():
                 raise StoreUnavailable("this run was given up, as after its timeout or at a stop, and may send no request")
         self.ended: Future[Reply | None] = Future()
-        """Gets the reply, or None at the deadline."""
+        """Resolves to the reply, or to None at the deadline."""
         self.ended.set_running_or_notify_cancel()
 
     def _check_handler(self, begun: bool, waiting: list[str], *, has_id: bool) -> None:
@@ -123,8 +125,9 @@ class Request:
         self._headers.append((WAITING, json.dumps(waiting).encode()))
 
     def send(self, store: Store, ahead_s: float = 0.0) -> Steps[Reply | None]:
-        """Inside. Records the request and adds it to the outbox. If its id is known, returns the stored reply instead.
-        ``ahead_s`` says how far a test has moved the receiver's clock."""
+        """Records the request and adds it to the outbox, in the caller's transaction. If its id is already known, sends
+        nothing, and returns the stored reply if there is one. ``ahead_s`` says how far a test has moved the receiver's
+        clock."""
         values: dict[str, Any] = {"type": self._row.type, "timeout_s": self._until_s - time.monotonic()}
         digest = key_digest(self._row.key, self._row.topic, id=self.id)
         hash = content_hash(self._body)
@@ -150,8 +153,8 @@ class Request:
             raise
 
     def _earlier_hashes(self) -> Iterator[bytes]:
-        """Yields the hashes that this request had in releases whose class lacked fields that have their default: any one of
-        them, or the last ones."""
+        """Yields the content hashes that this request would have had in earlier releases of its class. Those may have lacked
+        fields that now hold their default value: any single such field, or the last few."""
         try:
             fields = _read_fields(self._body)
         except (msgspec.DecodeError, UnicodeError):  # the body is no JSON object
@@ -165,21 +168,26 @@ class Request:
                     yield from map(content_hash, {body, _without(fields, defaults)})
 
     def record(self, store: Store, reply: Reply | None, *, is_new: bool = False) -> Steps[None]:
-        """Alone or inside. Tells the message whose handler asks what is known of the outcome."""
+        """If a handler has sent this request, records what is known of its outcome as an outside call of the handler's message.
+        Runs in the caller's transaction or outside a transaction."""
         if (run := self._run) is not None and self._is_in_database_of(run, store):
             yield from record_call(store.admin, run.message._replace(name=ASK + self.id), run.key_digest, reply, is_new=is_new)
 
     def _is_in_database_of(self, run: RunRequests, store: Store) -> bool:
-        own = run.store
-        return self._outbox.service == run.service or database_of(store.url, store.schema) == database_of(own.url, own.schema)
+        other = run.store
+        return self._outbox.service == run.service or database_of(store.url, store.schema) == database_of(
+            other.url, other.schema
+        )
 
     def note_outage(self, store: Store, timeout: ReplyTimeout) -> None:
-        """Notes that the request has timed out because ``store`` did not work."""
+        """Records on the handler's run that this request timed out because the handler's own database, ``store``, was
+        unavailable."""
         if self._run is not None and self._is_in_database_of(self._run, store):
             self._run.outage = timeout
 
     def answer(self, reply: Reply | None, trouble: str = "") -> Any:
-        """Returns the answer in ``reply``. Raises ReplyTimeout, RequestFailed and Undecodable."""
+        """Decodes and returns the answer in ``reply``. Raises ReplyTimeout if ``reply`` is None, RequestFailed for a failure
+        reply, and Undecodable for an answer that does not fit the expected class."""
         named = f"request {self.id} ({self._row.type})"
         expected = self._expected
         if reply is None:

@@ -1,4 +1,4 @@
-"""Makes the requests that a handler sends with ``ask`` outside calls of its message, like those of ``ctx.once``."""
+"""Records the requests that a handler sends with ``ask`` as outside calls of its message, like the calls of ``ctx.once``."""
 
 from __future__ import annotations
 
@@ -14,25 +14,27 @@ __all__ = ["ASKING", "BLOCKS", "RunRequests"]
 
 @dataclass(eq=False)
 class RunRequests:
-    """The requests of one run of a handler with ``effects=True``."""
+    """Tracks the requests that one run of a handler with ``effects=True`` sends with ``ask``."""
 
     store: Store
     service: str
     message: EffectKey
-    """Has no ``name``."""
+    """Identifies the handler's message. Its ``name`` is not set."""
     key_digest: bytes
     is_over: Callable[[], bool]
-    """Returns True once the handler has returned. What it has left running then asks as any other code does."""
+    """Returns True once the handler has returned. Requests from tasks that it left running then count as ordinary requests."""
     is_current: Callable[[], bool]
-    """Returns False once the run was given up. Its message may be a dead letter by then."""
+    """Returns False once the run has been abandoned. Its message may be a dead letter by then."""
     names: list[str] = field(default_factory=list)
-    """Their names in ``effects``. The row of one may not be committed yet, and a request in another database has none."""
+    """The requests' names in the table ``effects``. A request's row may not be committed yet, and a request in another database
+    has none."""
     outage: BaseException | None = None
     """The latest ``ReplyTimeout`` that the consumer's own database has caused."""
 
 
 ASKING: ContextVar[RunRequests | None] = ContextVar("bothends_asking", default=None)
-"""Is None within a call of ``ctx.once``, which records the outcome of all that it sends."""
+"""The requests of the current handler run. None within a call of ``ctx.once``, which records the outcome of all that it
+sends."""
 BLOCKS: ContextVar[Callable[[str, str], bool] | None] = ContextVar("bothends_blocks", default=None)
-"""Is set within ``ctx.reading()``. Gets the type of a command and the topic of its reply, and returns whether one of the two
-would wait for the connection of that block."""
+"""Set within ``ctx.reading()``. The function gets a command's type and its reply topic, and returns whether handling either
+would wait for the connection that the block holds."""

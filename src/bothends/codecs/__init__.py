@@ -1,1 +1,1 @@
-"""Bytes to events and back."""
+"""Encodes events as bytes and decodes them again."""

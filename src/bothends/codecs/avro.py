@@ -32,6 +32,8 @@ _NAME = re.compile(r"[A-Za-z_]\w*", re.ASCII)
 
 
 class Avro:
+    """The Avro encoding of one event class, for a schema registry."""
+
     kind, content_type = "AVRO", "application/x-confluent-avro"
 
     def __init__(self, event: EventType) -> None:
@@ -69,7 +71,8 @@ def _read(payload: bytes, schema: Any, unicode_errors: str) -> Any:
 
 @lru_cache(maxsize=1000)
 def _tolerant(text: bytes) -> Any:
-    """Returns the schema with logical types that give an ``UnreadableValue`` instead of raising."""
+    """Parses an Avro schema so that a logical type whose value Python cannot hold is read as ``UnreadableValue`` instead of
+    raising."""
 
     def wrapped(part: dict[str, Any]) -> dict[str, Any]:
         known = f"{part.get('type')}-{part.get('logicalType')}"
@@ -86,7 +89,7 @@ def _read_logical(value: Any, schema: Any, reader_schema: Any) -> Any:
         return UnreadableValue()
 
 
-LOGICAL_READERS.update({f"{kind}-bothends": _read_logical for kind in ("int", "long", "string", "bytes", "fixed")})
+LOGICAL_READERS.update({f"{avro_type}-bothends": _read_logical for avro_type in ("int", "long", "string", "bytes", "fixed")})
 
 
 @lru_cache(maxsize=1000)
@@ -104,20 +107,20 @@ def fingerprint_of(text: bytes) -> bytes:
 
 def _type(schema: Schema, name: str) -> Any:
     """Returns the Avro type for a JSON Schema. Records and enums are named by their path, so a class can be renamed."""
-    members = sorted(alternatives(schema), key=lambda one: one.get("type") == "null")
+    members = sorted(alternatives(schema), key=lambda member: member.get("type") == "null")
     if len(members) > 1:
-        union = [_type(one, f"{name}__{number}" if number else name) for number, one in enumerate(members)]
+        union = [_type(member, f"{name}__{number}" if number else name) for number, member in enumerate(members)]
         if "default" in schema:  # it must belong to the first member
-            union.sort(key=lambda one: not fastavro.validate(schema["default"], one, raise_errors=False))
-        return [one for number, one in enumerate(union) if one not in union[:number]]
-    kind = schema.get("type")
+            union.sort(key=lambda member: not fastavro.validate(schema["default"], member, raise_errors=False))
+        return [member for number, member in enumerate(union) if member not in union[:number]]
+    json_type = schema.get("type")
     values = schema.get("enum")
     if values and all(isinstance(value, str) for value in values):
         return {"type": "enum", "name": name, "symbols": values} if all(map(_NAME.fullmatch, values)) else "string"
     if values and all(type(value) is int for value in values):
         return "long"
-    if kind in _PRIMITIVES:
-        return _PRIMITIVES[kind]
+    if json_type in _PRIMITIVES:
+        return _PRIMITIVES[json_type]
     if isinstance(schema.get("items"), dict):
         return {"type": "array", "items": _type(schema["items"], name)}
     if "properties" in schema and all(map(_NAME.fullmatch, schema["properties"])):
@@ -125,9 +128,9 @@ def _type(schema: Schema, name: str) -> Any:
             "type": "record",
             "name": name,
             "fields": [
-                {"name": field, "type": _type(one, f"{name}__{field}")}
-                | ({"default": one["default"]} if "default" in one else {})
-                for field, one in schema["properties"].items()
+                {"name": field, "type": _type(field_schema, f"{name}__{field}")}
+                | ({"default": field_schema["default"]} if "default" in field_schema else {})
+                for field, field_schema in schema["properties"].items()
             ],
         }
     if isinstance(schema.get("additionalProperties"), dict):

@@ -1,7 +1,8 @@
-"""Carries ``bytes`` fields between classes that write them differently.
+"""Converts ``bytes`` fields between event classes that encode them differently.
 
-Dataclasses and Structs write base64. Pydantic models write text, or on request base64 with the URL alphabet. A header says
-how the writer wrote each field, and a reader with another habit converts it. A body without the header is never converted.
+Dataclasses and Structs write base64. Pydantic models write text, or on request base64 with the URL alphabet. A header says how
+the writer encoded each field, and a reader that expects another encoding converts it. A body without the header is never
+converted.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _WRITERS: dict[str, Callable[[bytes], object]] = {
     "base64url": lambda data: base64.urlsafe_b64encode(data).decode(),
     "text": bytes.decode,
 }
-"""For each form, what msgspec must get to write it."""
+"""For each encoding, converts bytes to the value from which msgspec writes that encoding."""
 _EVERY = None
 """The step of a path that stands for every item of a list or dict."""
 _Path = tuple[str | None, ...]
@@ -40,39 +41,44 @@ _marks = msgspec.json.Decoder(dict[str, str]).decode
 
 
 class Parsed(NamedTuple):
-    """The values of a body that JSON cannot write, as ``Codec.convert`` takes them."""
+    """A body that is already parsed, because it has values that JSON cannot represent. ``Codec.convert`` accepts these
+    values."""
 
     values: Any
 
 
 @lru_cache(maxsize=4096)
 def mark_of(cls: Any) -> bytes | None:
-    """Returns the header's value for the events of ``cls``, or None if they need none."""
-    places = _places(cls)
+    """Returns the value of the header ``bothends-bytes``, which says how ``cls`` encodes its bytes fields, or None if no header
+    is needed."""
+    places = _bytes_fields(cls)
     mark = msgspec.json.encode({_pointer(path): form for path, form in places.items()})
     return mark if places and len(mark) <= _HEADER_MAX else None
 
 
 def marked(headers: Headers, mark: bytes | None) -> list[tuple[str, bytes]]:
-    """Returns the headers with ``mark``, and without one that was copied from another message."""
+    """Returns the headers with ``mark`` as the header ``bothends-bytes``. Removes any such header that was copied from another
+    message."""
     others = [header for header in headers if header[0] != _HEADER]
     return others if mark is None else [*others, (_HEADER, mark)]
 
 
 def read(body: bytes | Parsed, headers: Headers, cls: Any) -> Any:
-    """Returns the event in ``body``. Raises Undecodable."""
+    """Decodes ``body`` as an event of class ``cls``, converting bytes fields that the writer encoded differently. Raises
+    Undecodable."""
     codec = codec_for(cls)
-    places = _places(cls)
+    places = _bytes_fields(cls)
     if places and (mark := dict(headers).get(_HEADER)) is not None:
         body = _converted(body, mark, places)
     return codec.convert(body.values) if isinstance(body, Parsed) else codec.decode(body)
 
 
 def _converted(body: bytes | Parsed, mark: bytes, places: dict[_Path, str]) -> bytes | Parsed:
-    """Returns JSON wherever it can, since a model reads some of its other fields differently from parsed values."""
+    """Re-encodes a body's bytes fields from the writer's encodings, given in ``mark``, to the reader's, given in ``places``.
+    Returns JSON wherever it can, since a pydantic model reads some of its other fields differently from parsed values."""
     try:
         forms = _marks(mark)
-        foreign = {path: form for path, own in places.items() if (form := forms.get(_pointer(path), own)) != own}
+        foreign = {path: form for path, expected in places.items() if (form := forms.get(_pointer(path), expected)) != expected}
         if not foreign:
             return body
 
@@ -92,7 +98,7 @@ def _converted(body: bytes | Parsed, mark: bytes, places: dict[_Path, str]) -> b
 
 
 def _number(token: str) -> float | Decimal:
-    """A float, unless that would change the digits."""
+    """Parses a JSON number as a float, or as a Decimal if a float would change its digits."""
     return float(token) if Decimal(repr(float(token))).as_tuple() == Decimal(token).as_tuple() else Decimal(token)
 
 
@@ -119,9 +125,9 @@ def _pointer(path: _Path) -> str:
 
 
 @lru_cache(maxsize=4096)
-def _places(cls: Any) -> dict[_Path, str]:
-    """Returns where ``cls`` has bytes, and their form. Leaves out a place that may also hold other text, and the whole of a
-    class that contains itself or converts its bytes with code of its own."""
+def _bytes_fields(cls: Any) -> dict[_Path, str]:
+    """Returns the path and the encoding of each bytes field of ``cls``. Leaves out a field that may also hold other text.
+    Returns nothing for a class that contains itself or converts its bytes with its own code."""
     if is_pydantic(cls):
         from bothends.codecs.models import has_plain_bytes
 
@@ -140,17 +146,17 @@ def _places(cls: Any) -> dict[_Path, str]:
 
 
 def _texts(schema: Schema, path: _Path) -> Iterator[tuple[_Path, str | None]]:
-    """Yields each place of a text, with its form if it stands for bytes."""
-    for one in alternatives(schema):
-        if "$ref" in one:
+    """Yields the path of each string in a JSON Schema, with its encoding if the string stands for bytes."""
+    for alternative in alternatives(schema):
+        if "$ref" in alternative:
             yield path, "$ref"
-        elif one.get("type") == "string" or "enum" in one:
-            yield path, one.get("contentEncoding") or _OF_MODELS.get(one.get("format", ""))
+        elif alternative.get("type") == "string" or "enum" in alternative:
+            yield path, alternative.get("contentEncoding") or _OF_MODELS.get(alternative.get("format", ""))
         inner = [
-            *one.get("properties", {}).items(),
-            *((str(n), item) for n, item in enumerate(one.get("prefixItems", ()))),
-            (_EVERY, one.get("items")),
-            (_EVERY, one.get("additionalProperties")),
+            *alternative.get("properties", {}).items(),
+            *((str(n), item) for n, item in enumerate(alternative.get("prefixItems", ()))),
+            (_EVERY, alternative.get("items")),
+            (_EVERY, alternative.get("additionalProperties")),
         ]
         for step, part in inner:
             if isinstance(part, dict):

@@ -27,9 +27,9 @@ __all__ = ["DROPPED", "event_of", "readings", "side_by_side"]
 DROPPED: Final = object()
 """Stands for an event that an upcaster has dropped. None would be a tombstone."""
 NEWER_BYTES_MAX = 100_000
-"""Of all newer versions together. RabbitMQ needs all headers to fit into one frame of 128 KiB."""
+"""The most bytes of all newer versions together. RabbitMQ needs all headers to fit into one frame of 128 KiB."""
 _BODY_HASH = "bothends-body-hash"
-"""Ties the newer versions to the body. After an operator has edited the body, they no longer count."""
+"""The header that ties the newer versions to the body. After an operator has edited the body, those versions are ignored."""
 
 
 def side_by_side(event: object, declared: EventType) -> tuple[object, int, list[tuple[str, bytes]]]:
@@ -106,8 +106,9 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
 
 
 def readings(message: Message, wanted: EventType) -> Iterator[tuple[str, bytes]]:
-    """Yields the event as JSON in each version up to ``wanted`` in which it can be read, as headers of versions. Errors may
-    quote any of them, and an upcaster or a codec may give a value a name that it does not have in the body."""
+    """Yields the event as JSON in each version up to ``wanted`` in which it can be read, as version headers, so that redaction
+    can search them. Errors may quote any of these versions, and an upcaster or a codec may give a value a field name that it
+    does not have in the body."""
     for version in chain(wanted, "up"):
         if version.codec is not None or "up" in version.casts:
             with suppress(Undecodable, InvalidEvent):  # then only patterns and functions can find the values

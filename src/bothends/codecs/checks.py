@@ -41,7 +41,7 @@ _OFFSET = "a UTC offset with seconds, which RFC 3339 cannot write; convert it wi
 
 
 class Mismatch(Exception):
-    """What is wrong, and where, from the outside in (``.lines[2].price``)."""
+    """A value does not match its type annotation. ``path`` says where, from the outside in (``.lines[2].price``)."""
 
     def __init__(self, problem: str) -> None:
         super().__init__(problem)
@@ -56,9 +56,9 @@ def _wrong(value: Any, wanted: str) -> Mismatch:
     return Mismatch(f"{wanted} is declared, got {type(value).__name__}")
 
 
-def _exactly(kind: type, wanted: str) -> Check:
+def _exactly(cls: type, wanted: str) -> Check:
     def check(value: Any) -> None:
-        if type(value) is not kind:
+        if type(value) is not cls:
             raise _wrong(value, wanted)
 
     return check
@@ -117,11 +117,12 @@ def _check_time(value: Any) -> None:
 
 
 def check_plain(value: Any, depth: int = 0) -> None:
-    """A value without a declared type: JSON's own types, and exact types, which are written in their JSON form."""
-    kind = type(value)
-    if kind is str or kind is bool or value is None:
+    """Checks a value that has no declared type. Accepts JSON's own types, and types with an exact JSON form, such as Decimal,
+    UUID and datetime. Raises AnnotationMismatch for anything else."""
+    cls = type(value)
+    if cls is str or cls is bool or value is None:
         return
-    test = _PLAIN.get(kind)
+    test = _PLAIN.get(cls)
     if test is not None:
         test(value)
     elif isinstance(value, (dict, list, tuple)):
@@ -131,20 +132,20 @@ def check_plain(value: Any, depth: int = 0) -> None:
     elif (base := _base_kind(value)) is not None:
         _PLAIN[base](value)
     else:
-        raise Mismatch(f"{kind.__name__} has no JSON form; use dicts, lists, text, numbers and the exact types")
+        raise Mismatch(f"{cls.__name__} has no JSON form; use dicts, lists, text, numbers and the exact types")
 
 
 def _check_json_only(value: Any, depth: int = 0) -> None:
-    """Under ``Any``: what comes back as it went."""
-    kind = type(value)
-    if kind is str or kind is bool or value is None:
+    """Checks a value that is annotated as ``Any``. Accepts only what is unchanged by writing it as JSON and reading it back."""
+    cls = type(value)
+    if cls is str or cls is bool or value is None:
         return
-    if kind is int or kind is float:
-        _PLAIN[kind](value)
-    elif kind is dict or kind is list:
+    if cls is int or cls is float:
+        _PLAIN[cls](value)
+    elif cls is dict or cls is list:
         _each(value, _check_json_only, depth)
     else:
-        raise Mismatch(f"{kind.__name__} under Any would arrive as something else; declare its type")
+        raise Mismatch(f"{cls.__name__} under Any would arrive as something else; declare its type")
 
 
 def _each(value: Any, check: Callable[[Any, int], None], depth: int) -> None:
@@ -204,7 +205,7 @@ def as_base(value: Any) -> Any:
 
 
 def find_unencodable(value: Any) -> str:
-    """The path of the first text with a lone surrogate."""
+    """Returns the path of the first string in ``value`` that UTF-8 cannot encode (a lone surrogate), or an empty string."""
     for path, text in _texts(value, ""):
         try:
             text.encode()
@@ -233,23 +234,26 @@ def _texts(value: Any, path: str) -> Iterator[tuple[str, str]]:
 
 
 class Checks(NamedTuple):
+    """The compiled check for one type, and what the encoder must do in addition for that type."""
+
     check: Check
     constrained: bool
-    """Some annotation has bounds (``Meta(ge=0)``), which only reading checks."""
+    """Whether some annotation has bounds (``Meta(ge=0)``), which msgspec checks only when decoding."""
     sort: bool
-    """It holds sets, whose order differs between processes: sort, so that the content hash is the same. (Where names
-    of a dict are no text, msgspec cannot sort; such a body has the order it has.)"""
+    """Whether the encoder must sort, because the type holds sets. Their order differs between processes, which would change the
+    content hash. False if a dict has keys that are not text: msgspec cannot sort those, so such a body stays unsorted."""
 
 
 def checker_for(kind: Any) -> Checks:
-    """The check of any type that msgspec knows. Raises ConfigError, naming the field, for one that it does not."""
+    """Compiles the function that checks values against the type ``kind``. Raises ConfigError, naming the field, for a type that
+    msgspec does not support."""
     compiler = _Compiler()
     check = compiler.compile(mi.type_info(kind), "")
     return Checks(check, compiler.constrained, compiler.sets and not compiler.odd_names)
 
 
 _SCALARS: dict[type, tuple[type, bool, Check]] = {
-    # annotation: the exact type, whether being of it is all there is to check, and the whole check
+    # For each annotation: the exact type, whether having that type is enough, and the full check.
     mi.StrType: (str, True, _PLAIN[str]),
     mi.IntType: (int, False, _PLAIN[int]),
     mi.FloatType: (float, False, _PLAIN[float]),
@@ -268,7 +272,7 @@ _SCALARS: dict[type, tuple[type, bool, Check]] = {
 
 
 class _Compiler:
-    """Turns one type's description into checks. Types that contain themselves are compiled once."""
+    """Compiles msgspec's description of a type into functions that check values. A recursive type is compiled only once."""
 
     def __init__(self) -> None:
         self.constrained = self.sets = self.odd_names = False
@@ -318,7 +322,8 @@ class _Compiler:
             self.constrained = True
 
     def _key(self, info: mi.Type, path: str) -> Check:
-        """A key is written as text. It stays text if its annotation allows that, and no reader converts it to a bool."""
+        """Compiles the check for a dict's keys. JSON writes every key as text. Unless the annotation allows text, a bool, tuple
+        or None is refused, because no reader could convert it back."""
         declared = self.compile(info, path)
         members = info.types if isinstance(info, mi.UnionType) else (info,)
         if any(isinstance(member, mi.AnyType | mi.StrType) for member in members):
@@ -352,7 +357,8 @@ class _Compiler:
 
     def _object(self, info: mi.DataclassType | mi.StructType, path: str) -> Check:
         known = self._objects.get(id(info))
-        if known is not None:  # inside itself: its check is not finished yet
+        # The type contains itself, and its check is not compiled yet, so look the check up when it is called.
+        if known is not None:
             return lambda value: known[0](value)
         slot = self._objects[id(info)] = []
         plan: list[tuple[str, type | None, Check]] = []
@@ -393,8 +399,11 @@ def _at(step: str, check: Check, value: Any) -> None:
 
 
 def _fields(cls: type, plan: list[tuple[str, type | None, Check]]) -> Check:
-    """Also copies the defaults that only a dataclass has into its instance, since msgspec writes only what is there. A
-    field that was missing in a body is such a one, and so is one with ``init=False``."""
+    """Returns the check for the fields of a dataclass or Struct.
+
+    The check also copies defaults that exist only on a dataclass into the instance, since msgspec writes only instance
+    attributes. That applies to a field that was missing in a decoded body, and to a field with ``init=False``.
+    """
     declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) and cls.__dictoffset__ else ()
     defaults = [(f.name, f.default) for f in declared if getattr_static(cls, f.name, cls) is f.default]
 
@@ -427,9 +436,9 @@ def _literal(values: tuple[Any, ...]) -> Check:
     return check
 
 
-def _items(kinds: tuple[Any, ...], wanted: str, item_check: Check) -> Check:
+def _items(classes: tuple[Any, ...], wanted: str, item_check: Check) -> Check:
     def check(value: Any) -> None:
-        if not isinstance(value, kinds):
+        if not isinstance(value, classes):
             raise _wrong(value, wanted)
         position = 0
         try:
@@ -441,10 +450,10 @@ def _items(kinds: tuple[Any, ...], wanted: str, item_check: Check) -> Check:
     return check
 
 
-def _positions(kind: Any, checks: list[Check]) -> Check:
+def _positions(cls: Any, checks: list[Check]) -> Check:
     def check(value: Any) -> None:
-        if type(value) is not kind:
-            raise _wrong(value, kind.__qualname__)
+        if type(value) is not cls:
+            raise _wrong(value, cls.__qualname__)
         if len(value) != len(checks):
             raise Mismatch(f"has {len(value)} items, {len(checks)} are declared")
         for position, (item, test) in enumerate(zip(value, checks, strict=True)):

@@ -1,6 +1,7 @@
-"""CloudEvents 1.0 over records with headers: the names of the Kafka protocol binding, binary and structured mode.
+"""Reads CloudEvents 1.0 from broker records, in binary and structured mode, with the header names of the Kafka protocol
+binding.
 
-``from_record`` accepts whatever can be understood and never lets a header stop a consumer: a value that is no valid text
+``from_record`` accepts whatever can be understood, and never lets a header stop a consumer. A value that is not valid text
 stays in ``Message.headers`` as raw bytes, and only a missing id, source or type makes a record ``Undecodable``. The headers
 that relays send are made in ``relay/records.py``.
 """
@@ -34,7 +35,8 @@ __all__ = [
 
 STRUCTURED = "application/cloudevents"
 ATTRIBUTE_MAX = 1_024
-"""Bytes of an attribute; what is longer stays among the headers. Ids become part of index entries, hence a limit."""
+"""The most bytes in an attribute. A longer value stays among the headers. The limit exists because ids become part of index
+entries."""
 
 ATTRIBUTES = ("subject", "correlationid", "causationid", "traceparent")
 """Attributes that the outbox keeps together in one column."""
@@ -70,12 +72,13 @@ def is_text(value: str) -> bool:
 
 
 def is_name(value: str, most: int = ATTRIBUTE_MAX) -> bool:
-    """Whether ``value`` can be an event's id, source or type: text of 1 to ``most`` bytes. Two of these fit into an index."""
+    """Returns whether ``value`` can be an event's id, source or type: text of 1 to ``most`` bytes. Two such values fit into one
+    database index entry."""
     return is_text(value) and 0 < len(value.encode()) <= most
 
 
 def pack_attributes(attributes: Mapping[str, str]) -> str | None:
-    """The text column ``attributes``; ``None`` for none."""
+    """Encodes CloudEvents attributes as JSON for the column ``attributes``. Returns None if there are none."""
     return _pack_json(attributes).decode() if attributes else None
 
 
@@ -84,7 +87,7 @@ def unpack_attributes(column: str | None) -> dict[str, str]:
 
 
 def pack_headers(headers: Headers) -> bytes | None:
-    """The bytes column ``headers``: MessagePack of [[name, value], ...]; ``None`` for none."""
+    """Encodes headers for the column ``headers``, as MessagePack of [[name, value], ...]. Returns None if there are none."""
     return _pack_msgpack(headers) if headers else None
 
 
@@ -93,10 +96,11 @@ def unpack_headers(column: bytes | None) -> list[tuple[str, bytes]]:
 
 
 def from_record(record: Record) -> Message:
-    """The event in a record, binary or structured mode. ``Message.key`` is the record's key, whatever the headers say.
+    """Decodes a broker record as a CloudEvent, in binary or structured mode. ``Message.key`` is the record's key, whatever the
+    headers say.
 
-    Raises ``Undecodable`` with reason ``no_id`` where there is no id, and ``undecodable`` for a missing source or type,
-    batch mode, an unknown format or a broken structured event.
+    Raises ``Undecodable`` with reason ``no_id`` if there is no id, and with ``undecodable`` for a missing source or type, batch
+    mode, an unknown format or a broken structured event.
     """
     attributes: dict[str, str] = {}
     rest: list[tuple[str, bytes]] = []
@@ -120,7 +124,7 @@ def from_record(record: Record) -> Message:
 
 
 def _attribute_name(header: str) -> str | None:
-    """The attribute that a header carries, or None for a header of the event's own."""
+    """Returns the name of the CloudEvents attribute that a header carries, or None for one of the event's own headers."""
     name = header.lower()
     if name.startswith("ce_"):
         return name[3:] or None
@@ -137,18 +141,19 @@ def _version(text: str) -> int | None:
     return int(text) if _INTEGER.fullmatch(text) else None
 
 
-def _message(record: Record, found: dict[str, str], headers: Headers, body: bytes | None) -> Message:
-    take = found.pop
+def _message(record: Record, attributes: dict[str, str], headers: Headers, body: bytes | None) -> Message:
+    take = attributes.pop
     specversion = take("specversion", "1.0")
     if specversion[:2] != "1.":
         raise Undecodable(f"{_place(record)}: CloudEvents {specversion[:20]!r} is not understood, only 1.x")
-    if "partitionkey" in found and found["partitionkey"].encode() == record.key:
-        del found["partitionkey"]
-    version = _version(found.get("dataversion", ""))
+    if "partitionkey" in attributes and attributes["partitionkey"].encode() == record.key:
+        del attributes["partitionkey"]
+    version = _version(attributes.get("dataversion", ""))
     if version is not None:
-        del found["dataversion"]
+        del attributes["dataversion"]
     topic, partition, offset = record.origin
-    return Message(  # by position: with so many keywords Python would build a dict first
+    # The arguments are positional, because with so many keywords Python would build a dict first.
+    return Message(
         take("id", "") or _missing(record, "id", "no_id"),
         take("source", "") or _missing(record, "source"),
         take("type", "") or _missing(record, "type"),
@@ -162,7 +167,7 @@ def _message(record: Record, found: dict[str, str], headers: Headers, body: byte
         take("correlationid", None),
         take("causationid", None),
         take("traceparent", None),
-        found,
+        attributes,
         topic,
         partition,
         offset,
@@ -197,16 +202,17 @@ def _structured(record: Record, content_type: str) -> Message:
     try:
         members = _structured_event.decode(record.value.removeprefix(BOM_UTF8))
         data, data_base64 = members.pop("data", None), members.pop("data_base64", None)
-        found = {name: text for name, raw in members.items() if (text := _member(name, raw)) is not None}
-        body = _data(data, data_base64, found)
+        attributes = {name: text for name, raw in members.items() if (text := _member(name, raw)) is not None}
+        body = _data(data, data_base64, attributes)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Undecodable(f"{_place(record)}: broken structured event: {error}") from error
     headers = [(name, value) for name, value in record.headers if name.lower() != "content-type"]
-    return _message(record, found, headers, body)
+    return _message(record, attributes, headers, body)
 
 
 def _member(name: str, raw: msgspec.Raw) -> str | None:
-    """An attribute as text: strings, integers and booleans are CloudEvents types, null means absent."""
+    """Converts an attribute of a structured CloudEvent to text. Strings, integers and booleans are allowed, and null means
+    absent. Raises ValueError for anything else."""
     value: Any = msgspec.json.decode(raw)
     if value is None:
         return None
@@ -219,7 +225,7 @@ def _member(name: str, raw: msgspec.Raw) -> str | None:
     raise ValueError(f"{name} is neither text, integer nor boolean")
 
 
-def _data(data: msgspec.Raw | None, data_base64: msgspec.Raw | None, found: dict[str, str]) -> bytes | None:
+def _data(data: msgspec.Raw | None, data_base64: msgspec.Raw | None, attributes: dict[str, str]) -> bytes | None:
     if data_base64 is not None:
         if data is not None:
             raise ValueError("data and data_base64 exclude each other")
@@ -227,14 +233,15 @@ def _data(data: msgspec.Raw | None, data_base64: msgspec.Raw | None, found: dict
     if data is None:
         return None
     raw = bytes(data)
-    media_type = found.setdefault("datacontenttype", "application/json").split(";", 1)[0].strip().lower()
+    media_type = attributes.setdefault("datacontenttype", "application/json").split(";", 1)[0].strip().lower()
     if raw.startswith(b'"') and not (media_type.endswith(("/json", "+json"))):
         return msgspec.json.decode(raw, type=str).encode()
     return raw
 
 
 def carrier_of(message: Message | None) -> dict[str, str]:
-    """Returns ``traceparent`` and ``tracestate``: of the envelope, or else the plain headers that other libraries write."""
+    """Returns a message's trace context, ``traceparent`` and ``tracestate``. Takes it from the CloudEvents attributes, or else
+    from the plain headers that other libraries write."""
     if message is None:
         return {}
     if message.traceparent is not None:

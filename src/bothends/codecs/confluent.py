@@ -33,17 +33,19 @@ NO_ID = bytes(5)
 SCHEMA = "bothends-schema"
 """The header with the schema's text. Outbox rows, parked messages and dead letters have it."""
 SUBJECT = "bothends-subject"
-"""The last header of an outbox row that needs an id: the schema's type, a space, and the subject. ``SCHEMA`` is before it."""
+"""The last header of an outbox row that needs a schema id. It has the schema's type, a space, and the subject. The header
+``SCHEMA`` comes before it."""
 FINGERPRINT = "bothends-fingerprint"
 """The header by which a consumer notices that its registry has another Avro schema under the message's id."""
 _ID_HEADER = "__value_schema_id"
-"""Has what otherwise begins the body: a zero and the id, or a one and a GUID; then, for Protobuf, the message's path."""
+"""The header in which other producers may send what otherwise begins the body: a zero and the id, or a one and a GUID; then,
+for Protobuf, the message's path."""
 _ID_ENDS = {b"\0": len(NO_ID), b"\1": 17}
 
 
 class SchemaNeeded(Undecodable):
-    """A body cannot be read until the registry has supplied the schema that it was written with. One that is ``optional``
-    only serves a check: without a registry, an empty header ``SCHEMA`` stands for it."""
+    """A body cannot be read until the registry has supplied the schema that it was written with. With ``optional``, the schema
+    is needed only for a check, and without a registry an empty header ``SCHEMA`` stands in for it."""
 
     def __init__(self, id: int | UUID, fingerprint: bytes | None, *, optional: bool) -> None:
         super().__init__(
@@ -55,7 +57,8 @@ class SchemaNeeded(Undecodable):
 
 
 class Format(Protocol):
-    """One event class in one format. ``kind`` and ``text`` are for the registry, ``contract`` is for the contract file."""
+    """Encodes one event class in a schema registry's format: Avro, Protobuf or JSON Schema. ``kind`` and ``text`` are sent to
+    the registry, and ``contract`` is written to the contract file."""
 
     kind: str
     text: str
@@ -70,16 +73,16 @@ class Format(Protocol):
 
 
 class _JsonSchema:
-    """Registers a closed schema, which has no other fields. To an open one, registries let no optional field be added in
-    their usual mode, BACKWARD."""
+    """The JSON Schema format for a schema registry. It registers a closed schema, which allows no other fields, because in
+    their usual mode, BACKWARD, registries refuse to add an optional field to an open schema."""
 
     kind, content_type = "JSON", "application/x-confluent-json"
     fingerprint: bytes | None = None
 
     def __init__(self, event: EventType) -> None:
         self.contract = json_schema(event.cls)
-        for one in _objects(self.contract):
-            one.setdefault("additionalProperties", False)
+        for object_schema in _objects(self.contract):
+            object_schema.setdefault("additionalProperties", False)
         self.text = json.dumps({"$schema": "http://json-schema.org/draft-07/schema#", "title": event.type} | self.contract)
 
     def from_json(self, body: bytes) -> bytes:
@@ -93,18 +96,19 @@ class _JsonSchema:
 
 
 def _objects(schema: Schema) -> Iterator[Schema]:
-    """Yields the schemas of all classes. Rewrites tuples for draft 7, the one that all registries know."""
-    for one in alternatives(schema):
+    """Yields the schema of every object nested in ``schema``. Also rewrites tuples in place for draft 7, which all registries
+    support."""
+    for alternative in alternatives(schema):
         inner = [
-            *one.get("properties", {}).values(),
-            *one.get("prefixItems", ()),
-            one.get("items"),
-            one.get("additionalProperties"),
+            *alternative.get("properties", {}).values(),
+            *alternative.get("prefixItems", ()),
+            alternative.get("items"),
+            alternative.get("additionalProperties"),
         ]
-        if "prefixItems" in one:
-            one["items"] = one["prefixItems"]
-        if "properties" in one:
-            yield one
+        if "prefixItems" in alternative:
+            alternative["items"] = alternative["prefixItems"]
+        if "properties" in alternative:
+            yield alternative
         for part in inner:
             if isinstance(part, dict):
                 yield from _objects(part)
@@ -112,7 +116,8 @@ def _objects(schema: Schema) -> Iterator[Schema]:
 
 @lru_cache(maxsize=4096)
 def format_of(event: EventType) -> Format:
-    """Returns the format that ``event`` declares. Raises ConfigError if it cannot carry the class, and MissingExtra."""
+    """Returns the registry format (Avro, Protobuf or JSON Schema) that ``event`` declares. Raises ConfigError if that format
+    cannot carry the class, and MissingExtra if its library is not installed."""
     if event.codec == "json-schema":
         return _JsonSchema(event)
     if event.codec != "avro":
@@ -127,12 +132,14 @@ def format_of(event: EventType) -> Format:
 
 
 def subject_of(event: EventType, topic: str) -> str:
-    """Returns the subject of one version of one type. A topic has several types, and a new version is incompatible."""
+    """Returns the schema registry subject for one version of one event type. Each gets its own, because a topic carries several
+    types and a new version is incompatible."""
     return f"{topic}-{event.type}.v{event.version}"
 
 
 def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Headers]:
-    """Turns a JSON body into body, content type and last headers of an outbox row. Raises InvalidEvent."""
+    """Converts a JSON body to Confluent's wire format. Returns the body, the content type and the last headers of the outbox
+    row. Raises InvalidEvent if a value would not survive the conversion."""
     format = format_of(event)
     codec = codec_for(event.cls)
     schema = format.text.encode()
@@ -142,7 +149,9 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
         back = format.to_json(payload, schema)
         if isinstance(back, Parsed):
             raise ValueError("a number would become infinite")
-        sent, got = (body, back) if body == back else (canonical(codec.encode(codec.decode(one))) for one in (body, back))
+        sent, got = (
+            (body, back) if body == back else (canonical(codec.encode(codec.decode(json_body))) for json_body in (body, back))
+        )
     except Exception as error:
         raise InvalidEvent(f"{name} does not fit its {format.kind} schema: {describe_error(error)}") from error
     if sent != got:
@@ -151,16 +160,17 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
         fields = ", ".join(field for field in before | after if before.get(field, ...) != after.get(field, ...))
         raise InvalidEvent(f"{name}.{fields}: would not arrive as it is; give it a {format.kind} type that holds this value")
     subject = f"{format.kind} {subject_of(event, topic)}".encode()
-    known_by = [] if format.fingerprint is None else [(FINGERPRINT, format.fingerprint)]
-    return NO_ID + payload, format.content_type, [*known_by, (SCHEMA, schema), (SUBJECT, subject)]
+    fingerprint_headers = [] if format.fingerprint is None else [(FINGERPRINT, format.fingerprint)]
+    return NO_ID + payload, format.content_type, [*fingerprint_headers, (SCHEMA, schema), (SUBJECT, subject)]
 
 
 def as_json(body: bytes, headers: Headers, content_type: str | None, event: EventType) -> bytes | Parsed:
-    """Returns ``body`` as JSON. One without a schema's id is JSON already, as after ``dead edit``. Raises Undecodable."""
+    """Converts a body in Confluent's wire format to JSON. A body without a schema id is JSON already, as after ``dead edit``.
+    Raises Undecodable."""
     format = format_of(event)
-    found = dict(headers)
+    header_values = dict(headers)
     ours = content_type == format.content_type
-    if not ours and format.kind != "JSON" and (begin := found.get(_ID_HEADER)) is not None and not _is_object(body):
+    if not ours and format.kind != "JSON" and (begin := header_values.get(_ID_HEADER)) is not None and not _is_object(body):
         end = _ID_ENDS.get(begin[:1])
         if end is None or len(begin) < end:
             raise Undecodable(f"the header {_ID_HEADER} has neither a schema's id nor its GUID")
@@ -170,13 +180,13 @@ def as_json(body: bytes, headers: Headers, content_type: str | None, event: Even
     payload = body[end:]
     try:
         need = format.needs_schema(payload, ours=ours)
-        if need != "no" and SCHEMA not in found:
+        if need != "no" and SCHEMA not in header_values:
             raise SchemaNeeded(
                 UUID(bytes=body[1:end]) if body[0] else int.from_bytes(body[1:end], signed=True),
-                found.get(FINGERPRINT),
+                header_values.get(FINGERPRINT),
                 optional=need == "optional",
             )
-        return format.to_json(payload, b"" if need == "no" else found[SCHEMA])
+        return format.to_json(payload, b"" if need == "no" else header_values[SCHEMA])
     except BothendsError:
         raise
     except Exception as error:  # the libraries raise errors of many kinds for damaged bytes

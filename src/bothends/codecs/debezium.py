@@ -1,7 +1,8 @@
-"""The records that Debezium's outbox router makes of our events (docs/how-to/debezium.md), and what it cannot publish.
+"""Reads the records that Debezium's outbox router makes from outbox rows (docs/how-to/debezium.md), and refuses events that
+Debezium cannot publish.
 
-The router makes one header of each column, also of a null. So the envelope has empty headers for attributes that are not set,
-and the event's own headers come packed in a last one.
+The router makes a header from each column, even from a null. So the envelope has empty headers for attributes that are not set,
+and the event's own headers are packed into the last header.
 """
 
 from __future__ import annotations
@@ -29,14 +30,15 @@ def unpacked(record: Record) -> Record:
     if not headers or headers[-1][0] != PACKED:
         return record
     try:
-        own = unpack_headers(headers[-1][1])
+        event_headers = unpack_headers(headers[-1][1])
     except (msgspec.DecodeError, UnicodeDecodeError):  # another program's header of that name
         return record
-    return msgspec.structs.replace(record, headers=[*(header for header in headers[:-1] if header[1]), *own])
+    return msgspec.structs.replace(record, headers=[*(header for header in headers[:-1] if header[1]), *event_headers])
 
 
 def check(row: OutboxRow) -> None:
-    """Raises InvalidEvent for an event that only a relay can publish."""
+    """Raises InvalidEvent for an event that Debezium cannot publish: a delayed event, or one whose schema must be
+    registered."""
     if row.deliver_at is not None or row.delay_s is not None:
         name = "delay" if row.deliver_at is None else "deliver_at"
         raise InvalidEvent(

@@ -1,4 +1,4 @@
-"""Hands the values of an Avro or Protobuf body on to the event's codec, unchanged."""
+"""Passes the values of an Avro or Protobuf body on to the event's JSON codec without changing them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bothends.codecs.binary import Parsed
 __all__ = ["Need", "UnreadableValue", "as_parsed", "exactly"]
 
 Need = Literal["no", "optional", "yes"]
-"""Whether reading a body takes the schema that it was written with."""
+"""Whether decoding a body requires the schema that it was written with."""
 
 
 class UnreadableValue:
@@ -21,7 +21,8 @@ class UnreadableValue:
 
 
 def exactly(values: Any, *, floats: bool) -> bytes | Parsed:
-    """Returns JSON, unless that would turn NaN or infinity into null. ``floats``: whether the schema has any."""
+    """Encodes decoded values as JSON, or returns them as a ``ParsedBody`` if JSON would turn NaN or infinity into null.
+    ``floats`` says whether the schema has any floats."""
     body = msgspec.json.encode(values)
     return as_parsed(values) if floats and b"null" in body and not _finite(values) else body
 
@@ -37,7 +38,8 @@ def _finite(value: Any) -> bool:
 
 
 def _plain(value: Any) -> Any:
-    """Returns what writing and parsing JSON would, and keeps what JSON cannot write."""
+    """Returns ``value`` as it would be after writing and parsing JSON, but keeps floats such as NaN, which JSON cannot
+    write."""
     if isinstance(value, dict):
         plain = {_plain(str(name)): _plain(item) for name, item in value.items()}
         return plain if all(isinstance(name, str) for name in plain) else UnreadableValue()

@@ -9,9 +9,9 @@ from bothends.codecs.requests import failure
 __all__ = ["ERROR", "NOT_BEGUN_REPLY", "REPLY", "RESULT"]
 
 ERROR = "an operator has erased its content"
-"""The error of a dead letter, of an outside call and of a task."""
+"""The error text that is stored for an erased dead letter, outside call or task."""
 REPLY = failure("erased", "an operator has erased the request and its reply; it may have been carried out")
 NOT_BEGUN_REPLY = failure("dropped", "an operator has dropped the request before it began, so it was not carried out")
-"""The reply to a request that was erased or dropped while it was not begun. Sagas of all releases take it for a refusal."""
+"""The reply to a request that was erased or dropped before it began. Sagas of all releases treat it as a refusal."""
 RESULT = msgspec.msgpack.encode(REPLY)
-"""The result in an inbox row. It is a stored reply, and no JSON."""
+"""The result in an erased inbox row. It is encoded as a stored reply, and is not JSON."""

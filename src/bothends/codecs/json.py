@@ -27,27 +27,29 @@ __all__ = ["Codec", "body_hash", "codec_for", "decode", "encode", "encode_plain"
 
 
 class Codec(Protocol):
-    """Bytes of one Python type, both ways."""
+    """Encodes values of one Python type as message bodies, and decodes them."""
 
     def encode(self, value: Any) -> bytes:
-        """Raises InvalidEvent, naming the field, for a value that would not arrive as it is."""
+        """Encodes ``value`` as a body. Raises InvalidEvent, naming the field, for a value that would not arrive unchanged."""
         ...
 
     def decode(self, body: bytes) -> Any:
-        """Raises Undecodable: reason ``schema`` for valid JSON of another shape, ``undecodable`` for no JSON."""
+        """Decodes a body. Raises Undecodable, with reason ``schema`` for valid JSON of another shape and ``undecodable`` for
+        invalid JSON."""
         ...
 
     def convert(self, values: Any) -> Any:
-        """Reads parsed JSON that also holds what JSON cannot write, such as NaN or bytes. Raises Undecodable."""
+        """Builds the value from parsed JSON that also holds what JSON cannot write, such as NaN or bytes. Raises
+        Undecodable."""
         ...
 
 
 def encode(value: object) -> bytes:
-    """The body of an event: a dataclass, a Struct, a pydantic model, a dict or a list.
+    """Encodes an event as a JSON body. The event is a dataclass, a Struct, a pydantic model, a dict or a list.
 
-    A dict declares no types: exact values in it are written in their JSON form, a ``Decimal`` as a string and so on.
+    A dict declares no types, so its values are written in their JSON form, such as a ``Decimal`` as a string.
 
-    Raises InvalidEvent, naming the field; ConfigError for a class with a field that JSON cannot carry.
+    Raises InvalidEvent, naming the field, for a bad value, and ConfigError for a class with a field that JSON cannot carry.
     """
     if isinstance(value, (dict, list)):
         return encode_plain(value)
@@ -56,7 +58,8 @@ def encode(value: object) -> bytes:
 
 
 def roughly(event: object) -> bytes:
-    """An event as JSON for redaction to search, even if ``encode`` refuses one, such as NaN. Raises InvalidEvent."""
+    """Encodes an event as JSON for redaction to search, even if it has a value that ``encode`` refuses, such as NaN. Raises
+    InvalidEvent if that fails too."""
 
     def builtin(value: Any) -> Any:
         return value.model_dump(by_alias=True, warnings=False) if is_pydantic(type(value)) else str(value)
@@ -71,14 +74,16 @@ def roughly(event: object) -> bytes:
 
 
 def decode(body: bytes | None, event: EventType) -> object:
-    """The event in ``body``; ``None`` for a tombstone. Raises Undecodable."""
+    """Decodes a JSON body as an event of the given type. Returns None for a tombstone, which has no body. Raises
+    Undecodable."""
     if body is None:
         return None
     return codec_for(event.cls).decode(body)
 
 
 def body_hash(body: object) -> bytes:
-    """The hash of an inbox's ``body=``: bytes, text, or a value that JSON carries. Empty for None. Raises InvalidEvent."""
+    """Returns the content hash of the inbox's ``body=`` argument, which is bytes, text, or a value that JSON can carry. Returns
+    empty bytes for None. Raises InvalidEvent."""
     if body is None:
         return b""
     if isinstance(body, str):
@@ -88,8 +93,8 @@ def body_hash(body: object) -> bytes:
 
 @lru_cache(maxsize=4096)
 def codec_for(kind: Any) -> Codec:
-    """The codec of a type: an event class, or anything that annotations can say (``Receipt``, ``list[int]``, ``str``).
-    Made once per type. Raises ConfigError for a type that JSON cannot carry exactly."""
+    """Returns the cached codec for an event class, or for any other type annotation (``Receipt``, ``list[int]``, ``str``).
+    Raises ConfigError for a type that JSON cannot carry exactly."""
     if isinstance(kind, type) and issubclass(kind, bytes) and kind is not bytes:
         return _RawCodec(kind)
     if isinstance(kind, type) and is_pydantic(kind):
@@ -109,7 +114,7 @@ def codec_for(kind: Any) -> Codec:
 
 
 class _RawCodec:
-    """A subclass of ``bytes``: the body as it is."""
+    """The codec for a subclass of ``bytes``, which passes the body through unchanged."""
 
     def __init__(self, kind: type[bytes]) -> None:
         self._kind = kind
@@ -127,7 +132,7 @@ class _JsonCodec:
     def __init__(self, name: str, decoder: msgspec.json.Decoder[Any], checks: Checks) -> None:
         self._name = name
         self._check = checks.check
-        self._proof = checks.constrained
+        self._must_read_back = checks.constrained
         self._decode = decoder.decode
         self._convert: Callable[[Any], Any] = partial(msgspec.convert, type=decoder.type, str_keys=True)
         self._encode = msgspec.json.Encoder(enc_hook=as_base, order="deterministic" if checks.sort else None).encode
@@ -139,7 +144,7 @@ class _JsonCodec:
                 body = self._encode(value)
             except TypeError:  # Python cannot sort the members of a set, such as those of an Enum
                 body = self._encode(self._with_sets_as_lists(value))
-            if self._proof:
+            if self._must_read_back:
                 self._decode(body)
         except Mismatch as problem:
             raise InvalidEvent(f"{self._name}{problem.path}: {problem}") from None
@@ -171,7 +176,8 @@ class _JsonCodec:
     def decode(self, body: bytes) -> Any:
         try:
             return self._decode(body)
-        except Exception as error:  # a __post_init__ of the user's may raise anything; a consumer must not die of it
+        # A user's __post_init__ may raise anything, and that must not stop the consumer.
+        except Exception as error:
             if body[:3] != BOM_UTF8 or body[3:6] == BOM_UTF8:
                 raise self._undecodable(error) from error
         return self.decode(body[3:])
@@ -191,4 +197,5 @@ class _JsonCodec:
 
 
 encode_plain = _JsonCodec("body", msgspec.json.Decoder(), Checks(check_plain, constrained=False, sort=False)).encode
-"""JSON of a value without a declared type (dicts, lists, scalars). Raises InvalidEvent, naming the place."""
+"""Encodes a value without a declared type (dicts, lists, scalars) as JSON. Raises InvalidEvent, naming the path of a bad
+value."""

@@ -1,4 +1,5 @@
-"""Defines manifests: the lists of published events that an outbox sends to a topic beside theirs (ADR 56)."""
+"""Defines manifests: lists of published events, which an outbox sends to a companion topic so that consumers can detect lost
+events (ADR 56)."""
 
 from __future__ import annotations
 
@@ -32,42 +33,43 @@ __all__ = [
 
 TYPE = "bothends.manifest"
 IDS_MAX, BYTES_MAX = 2_000, 120_000
-"""Most ids in one manifest, and their bytes."""
+"""The most event ids in one manifest, and the most bytes of those ids."""
 HEARTBEAT_S = 30.0
-"""Seconds after which a quiet topic gets an empty manifest, so that the loss of the one before shows."""
+"""Seconds after which a quiet topic gets an empty manifest, so that consumers notice if the previous manifest was lost."""
 SUFFIX = ".bothends-manifests"
 
 _Time = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
 _NAMES = {"source": ATTRIBUTE_MAX, "topic": TOPIC_MAX, "outbox": 512, "epoch": 512}
-"""Most bytes of each. Together they make one index entry, of which PostgreSQL takes 2,700."""
+"""The most bytes in each of these fields. Together they form one index entry, which PostgreSQL limits to 2,700 bytes."""
 Page = tuple[_Time, dict[str, list[str]]]
 """When events were published, and their ids by type."""
 
 
 class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Times are Unix seconds, by the clock of the producer's database."""
+    """A numbered list of the events that an outbox has published to one topic, by which consumers detect lost events. Times are
+    Unix seconds, by the clock of the producer's database."""
 
     source: str
     topic: str
     outbox: str
-    """Tells outboxes with the same source apart."""
+    """Distinguishes outboxes that have the same source."""
     epoch: str
     """Changes if the producer's database is restored or copied."""
     number: Annotated[int, msgspec.Meta(ge=1, le=NUMBER_MAX)]
     """Counts the outbox's manifests for this topic, from 1 and without gaps."""
     began: _Time
-    """When the outbox published the first event that any of them lists."""
+    """When the outbox published the first event that any of its manifests for this topic lists."""
     until: _Time
     """This manifest and those before list all events up to this time."""
     sent: _Time
     pages: Sequence[msgspec.Raw]
     """Each is a ``Page``."""
     last: bool = False
-    """Whether no other need follow: the service keeps no events any more, or has none of this topic."""
+    """Whether this may be the last manifest: the service no longer keeps published events, or has none for this topic."""
     again: bool = False
-    """Whether an operator has sent it again."""
+    """Whether an operator has resent this manifest."""
     whole: _Time = 0.0
-    """When keeping was last turned on again. No manifest lists what was published while it was off."""
+    """When keeping published events was last turned on again. No manifest lists what was published while it was off."""
 
 
 _manifest, _pages = msgspec.json.Decoder(Manifest), msgspec.json.Decoder(list[Page])
@@ -75,7 +77,8 @@ _stored_pages = msgspec.json.Decoder(list[tuple[float, dict[str, list[str]]]])
 
 
 def decode(body: bytes | None) -> tuple[Manifest, list[Page]]:
-    """Raises ValueError if ``body`` is no manifest. An id that no event can have does not spoil it: that one stays missing."""
+    """Decodes a manifest and its pages. Raises ValueError if ``body`` is not a manifest. An invalid event id does not
+    invalidate the manifest; that event just stays missing."""
     if body is None or len(body) > 10 * BYTES_MAX:
         raise ValueError("it is empty or too large")
     try:
@@ -90,7 +93,8 @@ def decode(body: bytes | None) -> tuple[Manifest, list[Page]]:
 
 
 def decode_pages(text: bytes) -> list[Page]:
-    """Reads the pages that a consumer has stored. Workers of 0.2.0 may have moved their times to before 1970."""
+    """Decodes the manifest pages that a consumer has stored. Negative times, which workers of 0.2.0 may have stored, become
+    0."""
     return [(max(0.0, at), ids) for at, ids in _stored_pages.decode(text)]
 
 
@@ -99,12 +103,14 @@ def count_of(pages: Sequence[Page]) -> int:
 
 
 def has_manifests(topic: str) -> bool:
-    """Returns False for other programs' queues and for replies, whose consumers could not verify them."""
+    """Returns whether manifests are sent for ``topic``. Other programs' queues and reply topics get none, since their consumers
+    could not verify them."""
     return is_topic(topic) and not is_reply_topic(topic) and not topic.endswith(SUFFIX)
 
 
 def topic_for(topic: str) -> str:
-    """Returns the topic of the manifests of ``topic``. A name that would be too long gets a checksum for its end."""
+    """Returns the name of the topic that carries the manifests of ``topic``. If it would be too long, the end of ``topic`` is
+    replaced by a checksum."""
     if len(topic) + len(SUFFIX) > TOPIC_MAX:
         topic = topic[: TOPIC_MAX - len(SUFFIX) - 16] + sha256(topic.encode()).hexdigest()[:16]
     return topic + SUFFIX

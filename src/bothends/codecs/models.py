@@ -1,4 +1,5 @@
-"""Pydantic models as bodies. Reading back what was written proves that a value survives."""
+"""Encodes and decodes pydantic models as message bodies. Each body is read back after encoding, to prove that its values
+survive."""
 
 from __future__ import annotations
 
@@ -64,7 +65,8 @@ class ModelCodec:
             return self._read(body)
         except Undecodable:
             raise
-        except Exception as error:  # a validator of the user's may raise anything; a consumer must not die of it
+        # A user's validator may raise anything, and that must not stop the consumer.
+        except Exception as error:
             if body[:3] != BOM_UTF8 or body[3:6] == BOM_UTF8:
                 raise self._undecodable(error) from error
         return self.decode(body[3:])
@@ -86,7 +88,8 @@ class ModelCodec:
         return Undecodable(f"{self._name}: {quote_error(error)}", reason="schema")
 
     def _read_exactly(self, body: bytes, exact: Any) -> Any:
-        """pydantic reads numbers as floats first. So it gets Decimals, or strings where a strict model wants JSON."""
+        """Decodes a body without rounding its Decimals. Pydantic parses JSON numbers as floats first, so it is given ``exact``,
+        the values with Decimals, or with strings where a strict model wants JSON."""
         try:
             return self._read_python(exact)
         except ValidationError:
@@ -94,7 +97,7 @@ class ModelCodec:
         try:
             return self._read(msgspec.json.encode(exact))
         except ValidationError:
-            read = self._read(body)  # its error is the one to show
+            read = self._read(body)  # If this fails too, its error is the one to report.
         if _exact_numbers(body, lambda token: Decimal(token).as_tuple()) is None:  # 1e-7 is Python's 1e-07
             return read
         raise Undecodable(f"{self._name}: a number that a float would round; send Decimals as strings", reason="schema")
@@ -109,7 +112,8 @@ class ModelCodec:
 
 
 def _exact_numbers(body: bytes, form: Callable[[str], object] = str) -> Any:
-    """The body's values with Decimals for numbers, if a float would change the ``form`` of one; else None."""
+    """Parses a JSON body with Decimals in place of floats, if parsing some number as a float would change its ``form``.
+    Otherwise returns None."""
     rounded = False
 
     def number(token: str) -> Decimal:
@@ -120,7 +124,7 @@ def _exact_numbers(body: bytes, form: Callable[[str], object] = str) -> Any:
     try:
         value = msgspec.json.Decoder(float_hook=number).decode(body)
     except (msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError):
-        return None  # reading it the ordinary way says what is wrong
+        return None  # The ordinary decoder will report what is wrong.
     return value if rounded else None
 
 
@@ -133,15 +137,17 @@ def has_plain_bytes(cls: Any) -> bool:
     def is_custom(part: dict[str, Any]) -> bool:
         if "ser_json_bytes" in part or "val_json_bytes" in part:
             return (part.get("ser_json_bytes", "utf8"), part.get("val_json_bytes", "utf8")) not in _PLAIN_BYTES
-        kind = str(part.get("type"))
-        after_model = kind == "function-after" and part["schema"]["type"] == "model"
-        return ("serialization" in part or (kind.startswith("function-") and not after_model)) and _mentions(part, is_bytes)
+        schema_type = str(part.get("type"))
+        after_model = schema_type == "function-after" and part["schema"]["type"] == "model"
+        return ("serialization" in part or (schema_type.startswith("function-") and not after_model)) and _mentions(
+            part, is_bytes
+        )
 
     return _mentions(cls.__pydantic_core_schema__, is_bytes) and not _mentions(cls.__pydantic_core_schema__, is_custom)
 
 
 def _mentions(schema: Any, sought: Callable[[dict[str, Any]], bool]) -> bool:
-    """Whether any part of a model's core schema is ``sought``."""
+    """Returns whether the predicate ``sought`` is true for any part of a pydantic core schema."""
     stack = [schema]
     seen = set[int]()
     while stack:
@@ -159,7 +165,8 @@ def _mentions(schema: Any, sought: Callable[[dict[str, Any]], bool]) -> bool:
 
 
 def _values_of(model: BaseModel) -> dict[str, Any]:
-    """Leaves out cached properties, which lie among the fields once they have been read."""
+    """Returns a model's field values by name, without cached properties, which appear in ``__dict__`` once they have been
+    read."""
     cls, values = type(model), model.__dict__
     if len(values) == len(cls.model_fields):
         return values
@@ -167,7 +174,7 @@ def _values_of(model: BaseModel) -> dict[str, Any]:
 
 
 def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
-    """Values that pydantic would write, but not as they are."""
+    """Yields the path and the problem of each value that pydantic would write inexactly: a naive datetime, NaN or infinity."""
     if isinstance(value, BaseModel):
         for name, item in _values_of(value).items():
             yield from _refused(item, f"{path}.{name}")
@@ -185,7 +192,8 @@ def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
 
 
 def _difference(value: Any, back: Any, path: str, others: bool) -> str | None:
-    """Where what was read back means something else, or None. ``others``: one type may stand for another."""
+    """Returns the path of the first difference between ``value`` and ``back``, its copy after encoding and decoding, or None.
+    With ``others``, an equal value of a compatible type is no difference."""
     if isinstance(value, dict) and isinstance(back, dict):
         if value.keys() != back.keys():
             return path
@@ -213,7 +221,8 @@ def _fields(value: Any) -> dict[str, Any]:
 
 
 def _stands_for(value: Any, back: Any) -> bool:
-    """Whether a value of another type arrives unchanged: a subclass of a plain type, or an int, as in a default of 0."""
+    """Returns whether ``back`` is equal to ``value`` although decoding changed its type. That is allowed for a subclass of a
+    plain type, and for an int that became a float or Decimal, as a default of 0 does."""
     if type(value) is int:
         return type(back) in (float, Decimal) and bool(value == back)
     if isinstance(value, (bool, Enum)):
@@ -226,5 +235,6 @@ def _stands_for(value: Any, back: Any) -> bool:
 
 
 def _equal(value: Any, back: Any) -> bool:
-    """In the hour that a zone has twice, Python calls no time equal to one of another zone."""
+    """Compares a value with its decoded copy. Datetimes get a second test, because in the hour that daylight saving time
+    repeats, Python never considers a time equal to one in another zone."""
     return bool(value == back) or (isinstance(value, datetime) and value.utcoffset() == back.utcoffset() and not value - back)

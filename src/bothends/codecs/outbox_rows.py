@@ -39,7 +39,7 @@ __all__ = ["LIMITS", "Envelope", "Limits", "OutboxRow", "check_text", "outbox_ro
 
 
 class Limits(NamedTuple):
-    """Limits of one event, independent of the broker. Sizes in bytes of UTF-8, lengths in characters."""
+    """The size limits of one event that apply with every broker. Sizes are in bytes of UTF-8, and lengths in characters."""
 
     event_bytes: int = 900_000
     """Body, key and headers together."""
@@ -49,9 +49,9 @@ class Limits(NamedTuple):
     header_name_chars: int = 255
     headers: int = 64
     id_chars: int = 255
-    """Also of source and content type."""
+    """The most characters in an id, a source or a content type."""
     attribute_bytes: int = ATTRIBUTE_MAX
-    """Of subject, correlation id and causation id."""
+    """The most bytes in a subject, a correlation id or a causation id."""
     delay: timedelta = timedelta(days=36_525)
     """How far ahead an event may be due: a hundred years. Later dates are beyond what databases and clocks agree on."""
 
@@ -65,7 +65,8 @@ _is_topic = lru_cache(maxsize=256)(is_topic)
 
 
 class OutboxRow(msgspec.Struct, frozen=True):
-    """The columns of one outbox row, checked. ``key`` is None for no key (not ``b""``), ``body`` for a tombstone."""
+    """The validated columns of one outbox row. ``key`` is None (not ``b""``) for an event without a key, and ``body`` is None
+    for a tombstone."""
 
     id: str
     source: str
@@ -75,22 +76,22 @@ class OutboxRow(msgspec.Struct, frozen=True):
     body: bytes | None
     content_type: str | None
     time: str
-    """RFC 3339 in UTC, from this machine's clock: for people, never for order or leases."""
+    """RFC 3339 in UTC, from this machine's clock. It is only for people, and never decides order or leases."""
     version: int
     attributes: dict[str, str]
     """CloudEvents names: subject, correlationid, causationid, traceparent; only those that are set."""
     headers: list[tuple[str, bytes]]
     deliver_at: datetime | None
-    """UTC."""
+    """When the event is due, in UTC."""
     delay_s: float | None
-    """Seconds from the insert on, by the database's clock; above 0."""
+    """Seconds from the insert until the event is due, by the database's clock. Above 0."""
     strict: bool
     given_id: bool
-    """The caller chose the id, so it may be there already."""
+    """Whether the caller chose the id, so that an event with this id may exist already."""
 
 
 class Envelope(Protocol):
-    """A format of the service's own that goes around each body (``ForeignJson``)."""
+    """A service's custom format that wraps each event's body, such as ``ForeignJson``."""
 
     def written(self, data: bytes, *, id: str, type: str, source: str, time: str, version: int) -> bytes: ...
 
@@ -117,41 +118,50 @@ def outbox_row(
     delay: timedelta | None = None,
     deliver_at: datetime | None = None,
 ) -> OutboxRow:
-    """Checks and encodes one event. What is given as a parameter wins over what ``@event`` declares.
+    """Validates and encodes one event as an outbox row. A parameter overrides what ``@event`` declares.
 
-    ``id`` is the caller's own and is looked up for duplicates; ``derived_id`` is one that a handler's run derives. ``format``
-    is the envelope that goes around the body.
+    ``id`` is chosen by the caller, and is checked for duplicates. ``derived_id`` is an id that a handler's run has derived.
+    ``format`` is the envelope that wraps the body.
 
-    Raises TypeError for what is no event (None, a class, text), MissingKey where the declared key is None, and
+    Raises TypeError for a value that is not an event (None, a class, text), MissingKey if the declared key is None, and
     InvalidEvent, naming the field, for any value, size or name that cannot be carried exactly.
     """
     declared, type_name = _type(event, type)
     key_bytes = _key(event, declared, key)
     if declared is not None and declared.sequence is not None:
+        # Called only to validate: an invalid entity version is refused now, before the event is stored and published.
         sequence_of(event, declared)
-    # What is seldom given costs no call here: a caller's processor has other code in its cache when it comes to an ``add``.
-    own = _headers(headers, repeated_headers) if headers else []
+    # Rarely used options are tested inline, so that an ordinary event skips their functions. The application runs other code
+    # between two calls of ``add``, so each extra function is likely to miss the CPU cache.
+    row_headers = _headers(headers, repeated_headers) if headers else []
     if declared is not None and "down" in declared.casts and version is None:
-        event, version, newer = side_by_side(event, declared)
-        own += newer
+        # From here on, ``event`` is the oldest published version, which becomes the body. Newer versions travel in headers.
+        event, version, version_headers = side_by_side(event, declared)
+        row_headers += version_headers
     body, content_type = _body(event, content_type)
     cls: Any = event.__class__
-    if declared is not None and body is not None and (own or mark_of(cls)) and not isinstance(event, bytes):
-        own = marked(own, mark_of(cls))
+    if declared is not None and body is not None and (row_headers or mark_of(cls)) and not isinstance(event, bytes):
+        # Record how this class encodes its bytes fields. A caller may pass on the headers of a received message, so a copied
+        # mark is removed even if this class needs none. Otherwise a reader would convert fields by the wrong encoding.
+        row_headers = marked(row_headers, mark_of(cls))
     topic = _topic(topic, declared, default_topic)
     if declared is not None and declared.codec is not None and body is not None:
-        body, content_type, last = framed(body, declared, topic)
-        own += last
-    given = id is not None
-    when = _now()
-    number = _version(version, declared)
+        body, content_type, schema_headers = framed(body, declared, topic)
+        # These headers must stay last, because the last header is what marks a row whose schema needs a registry id.
+        row_headers += schema_headers
+    # Remember this before ``id`` is filled in below. Afterwards a generated id would look like the caller's, and would be
+    # checked for duplicates.
+    is_id_given = id is not None
+    event_time = _now()
+    version_number = _version(version, declared)
     if id is not None:
         check_text("id", id, LIMITS.id_chars)
     else:
         id = derived_id if derived_id is not None else uuid7()
     if format is not None and body is not None:
-        body = format.written(body, id=id, type=type_name, source=source, time=when, version=number)
-    _check_size(body, key_bytes, own)
+        body = format.written(body, id=id, type=type_name, source=source, time=event_time, version=version_number)
+    # Check the size only now, because version headers, the schema and the envelope have all added to it.
+    _check_size(body, key_bytes, row_headers)
     due, delay_s = (None, None) if delay is None and deliver_at is None else _due(delay, deliver_at)
     attributes: dict[str, str] = {}
     if not (subject is None and correlation_id is None and causation_id is None and traceparent is None):
@@ -167,19 +177,20 @@ def outbox_row(
         key=key_bytes,
         body=body,
         content_type=content_type,
-        time=when,
-        version=number,
+        time=event_time,
+        version=version_number,
         attributes=attributes,
-        headers=own,
+        headers=row_headers,
         deliver_at=due,
         delay_s=delay_s,
         strict=declared is not None and declared.strict and key_bytes is not None,
-        given_id=given,
+        given_id=is_id_given,
     )
 
 
 def reply_row(answer: object) -> OutboxRow:
-    """Checks and encodes the answer to a command. It is stored without headers, so it could not carry a schema."""
+    """Validates and encodes the reply to a command. Refuses a class with ``codec=``, because a reply is stored without headers
+    and so cannot carry a schema."""
     declared = find_event_type(type(answer))
     if declared is not None and declared.codec is not None:
         raise InvalidEvent(f"{declared.type} has codec=, which a reply cannot have; reply with a class without it")
@@ -196,11 +207,12 @@ def _second(seconds: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
 
 
-def _type(event: object, given: str | None) -> tuple[EventType | None, str]:
-    """The event's declaration, if its class has one, and its type's name."""
+def _type(event: object, explicit_type: str | None) -> tuple[EventType | None, str]:
+    """Returns the event's ``@event`` declaration, if its class has one, and the name of its event type. ``explicit_type``
+    overrides the declared name."""
     cls = event.__class__
     declared: EventType | None = None
-    name = given
+    name = explicit_type
     if isinstance(event, Tombstone):
         if isinstance(event.type, type):
             declared = describe(event.type)
@@ -222,17 +234,18 @@ def _type(event: object, given: str | None) -> tuple[EventType | None, str]:
     return declared, name
 
 
-def _key(event: object, declared: EventType | None, given: str | Unset | None) -> bytes | None:
-    if given is UNSET:
+def _key(event: object, declared: EventType | None, explicit_key: str | Unset | None) -> bytes | None:
+    # UNSET means that the caller passed no key, so the declared key applies. An explicit None means no key at all.
+    if explicit_key is UNSET:
         key = _declared_key(event, declared)
         if key is None:
             return None
-    elif given is None:
+    elif explicit_key is None:
         return None
-    elif isinstance(given, str):
-        key = given
+    elif isinstance(explicit_key, str):
+        key = explicit_key
     else:
-        raise InvalidEvent(f"key is a str or None, got {given.__class__.__qualname__}; write key=str(...)")
+        raise InvalidEvent(f"key is a str or None, got {explicit_key.__class__.__qualname__}; write key=str(...)")
     if key.__class__ is not str:
         if isinstance(key, (bool, Enum)) or not isinstance(key, (str, int, UUID)):
             raise InvalidEvent(f"key is a {key.__class__.__qualname__}; it must be a str, an int or a UUID")
@@ -246,7 +259,8 @@ def _key(event: object, declared: EventType | None, given: str | Unset | None) -
 
 
 def sequence_of(event: object, declared: EventType) -> tuple[bytes, int] | None:
-    """Returns the key and the version of the event's entity; None without ``sequence=``, and for a tombstone."""
+    """Returns the key and the version number of the entity that an event belongs to. Returns None without ``sequence=``, and
+    for a tombstone. Raises InvalidEvent for an invalid version number."""
     if declared.sequence is None or event is None or isinstance(event, Tombstone):
         return None
     version = getattr(event, declared.sequence)
@@ -284,7 +298,7 @@ def _body(event: object, content_type: str | None) -> tuple[bytes | None, str | 
 def _headers(headers: Headers, repeated: bool) -> list[tuple[str, bytes]]:
     if len(headers) > LIMITS.headers:
         raise InvalidEvent(f"{len(headers)} headers, the limit is {LIMITS.headers}")
-    found: list[tuple[str, bytes]] = []
+    checked: list[tuple[str, bytes]] = []
     seen: set[str] = set()
     for pair in headers:
         if pair.__class__ is not tuple or len(pair) != 2:
@@ -299,8 +313,8 @@ def _headers(headers: Headers, repeated: bool) -> list[tuple[str, bytes]]:
         if not repeated and name in seen:
             raise InvalidEvent(f"header {name!r} stands twice, which this service's broker cannot carry")
         seen.add(name)
-        found.append((name, bytes(value)))
-    return found
+        checked.append((name, bytes(value)))
+    return checked
 
 
 def _check_size(body: bytes | None, key: bytes | None, headers: list[tuple[str, bytes]]) -> None:
@@ -314,8 +328,8 @@ def _check_size(body: bytes | None, key: bytes | None, headers: list[tuple[str, 
         )
 
 
-def _topic(given: str | None, declared: EventType | None, default: str) -> str:
-    topic = given if given is not None else declared.topic if declared is not None else None
+def _topic(explicit_topic: str | None, declared: EventType | None, default: str) -> str:
+    topic = explicit_topic if explicit_topic is not None else declared.topic if declared is not None else None
     if topic is None:
         topic = default
     if len(topic) > LIMITS.topic_chars or not _is_topic(topic):
@@ -323,12 +337,12 @@ def _topic(given: str | None, declared: EventType | None, default: str) -> str:
     return topic
 
 
-def _version(given: int | None, declared: EventType | None) -> int:
-    if given is None:
+def _version(explicit_version: int | None, declared: EventType | None) -> int:
+    if explicit_version is None:
         return declared.version if declared is not None else 1
-    if type(given) is not int or not 1 <= given <= VERSION_MAX:
-        raise InvalidEvent(f"version is a whole number from 1 to {VERSION_MAX}, not {given!r:.40}")
-    return given
+    if type(explicit_version) is not int or not 1 <= explicit_version <= VERSION_MAX:
+        raise InvalidEvent(f"version is a whole number from 1 to {VERSION_MAX}, not {explicit_version!r:.40}")
+    return explicit_version
 
 
 def _attributes(
@@ -337,7 +351,7 @@ def _attributes(
     causation_id: str | None,
     traceparent: str | None,
 ) -> dict[str, str]:
-    found: dict[str, str] = {}
+    attributes: dict[str, str] = {}
     for name, attribute, value in (
         ("subject", "subject", subject),
         ("correlation_id", "correlationid", correlation_id),
@@ -345,11 +359,12 @@ def _attributes(
         ("traceparent", "traceparent", traceparent),
     ):
         if value is not None:
+            # This counts characters. Non-ASCII text can pass it and still have too many bytes, which the next line checks.
             check_text(name, value, LIMITS.attribute_bytes)
             if len(value.encode()) > LIMITS.attribute_bytes:
                 raise InvalidEvent(f"{name} has {len(value.encode())} bytes, the limit is {LIMITS.attribute_bytes}")
-            found[attribute] = value
-    return found
+            attributes[attribute] = value
+    return attributes
 
 
 def _due(delay: timedelta | None, deliver_at: datetime | None) -> tuple[datetime | None, float | None]:
@@ -370,6 +385,8 @@ def _due(delay: timedelta | None, deliver_at: datetime | None) -> tuple[datetime
         due = deliver_at.astimezone(UTC)
         too_far = due - datetime.now(UTC) > LIMITS.delay
     except OverflowError:
+        # Converting a date near datetime.min or datetime.max to UTC overflows. Refuse it with InvalidEvent below, instead of
+        # letting OverflowError reach the caller.
         due = deliver_at
         too_far = True
     if too_far:
@@ -378,6 +395,10 @@ def _due(delay: timedelta | None, deliver_at: datetime | None) -> tuple[datetime
 
 
 def check_text(field: str, value: object, limit: int) -> None:
+    """Raises InvalidEvent, naming ``field``, unless ``value`` is a string of 1 to ``limit`` characters without control
+    characters or lone surrogates."""
+    # Fast path for ordinary text. Some valid text is not printable, such as a no-break space, so a failure here only
+    # leads to the exact checks below.
     if value.__class__ is str and 0 < len(value) <= limit and value.isprintable():
         return
     if not isinstance(value, str):

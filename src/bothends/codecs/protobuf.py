@@ -27,6 +27,8 @@ _TOKEN = re.compile(r"""//[^\n]*|/\*.*?(?:\*/|\Z)|"(?:[^"\\]|\\.)*+"?|'(?:[^'\\]
 
 
 class Protobuf:
+    """The Protobuf encoding of one event class, for a schema registry."""
+
     kind, content_type = "PROTOBUF", "application/x-confluent-protobuf"
     fingerprint: bytes | None = None
 
@@ -44,7 +46,7 @@ class Protobuf:
         self.contract = json_schema(event.cls)
         _add_numbers(self.contract, descriptor)
         # A body begins with the message's path in its file: a count, then indexes. The first message has the short form 0.
-        index = [one.name for one in file.message_type].index(descriptor.name)
+        index = [message_type.name for message_type in file.message_type].index(descriptor.name)
         self._path = bytes([*_varint(1), *_varint(index)]) if index else b"\0"
         self._indexes = [index]
         self._messages = len(file.message_type)
@@ -54,8 +56,12 @@ class Protobuf:
         return self._path + bytes(json_format.Parse(body, self._message()).SerializeToString(deterministic=True))
 
     def needs_schema(self, payload: bytes, *, ours: bool) -> Need:
-        """Another path means another message, or a file in another order. One beyond the end of our file is usual where that
-        is an excerpt of the producer's. What bothends wrote is known by its event's type."""
+        """Returns whether the writer's schema is needed to check that ``payload`` holds the expected Protobuf message.
+
+        A different index path means another message, or a .proto file in another order. An index beyond the end of our file is
+        usual if our file is an excerpt of the producer's, so the schema is then optional. A body that bothends wrote (``ours``)
+        is identified by its event type.
+        """
         if ours or payload.startswith(self._path) or (path := _read_path(io.BytesIO(payload))) == self._indexes:
             return "no"
         return "yes" if path[0] < self._messages else "optional"
@@ -63,10 +69,10 @@ class Protobuf:
     def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed:
         source = io.BytesIO(payload)
         path = _read_path(source)
-        own = self._message.DESCRIPTOR.name
-        if written_with and path != self._indexes and (name := _names(written_with).get(tuple(path))) != own:
+        wanted = self._message.DESCRIPTOR.name
+        if written_with and path != self._indexes and (name := _names(written_with).get(tuple(path))) != wanted:
             raise Undecodable(
-                f"the body is the Protobuf message {name or path[:10]}, not {own}; give each message its own event type",
+                f"the body is the Protobuf message {name or path[:10]}, not {wanted}; give each message its own event type",
                 reason="schema",
             )
         return exactly(_fields(self._message.FromString(source.read()), self.contract), floats=self._floats)
@@ -80,7 +86,7 @@ def _read_path(source: io.BytesIO) -> list[int]:
 def _names(schema: bytes) -> dict[tuple[int, ...], str]:
     """Returns the names of a file's top-level messages by their paths. ``schema`` is text, or a descriptor in base64."""
     if b"{" not in schema:
-        names = [one.name for one in FileDescriptorProto.FromString(base64.b64decode(schema)).message_type]
+        names = [message_type.name for message_type in FileDescriptorProto.FromString(base64.b64decode(schema)).message_type]
     else:
         names = []
         depth = 0
@@ -93,7 +99,8 @@ def _names(schema: bytes) -> dict[tuple[int, ...], str]:
 
 
 def _file_lines(file: Any) -> Iterator[str]:
-    """Writes the .proto file again, without services and options. Apicurio cannot compare binary descriptors."""
+    """Yields the lines of a .proto file for a file descriptor, without services and options. The registry gets text, because
+    Apicurio cannot compare binary descriptors."""
     yield 'syntax = "proto3";'
     if file.package:
         yield f"package {file.package};"
@@ -117,26 +124,27 @@ def _type_lines(messages: Any, enums: Any) -> Iterator[str]:
 
 
 def _reserved(owner: Any, beyond: int) -> Iterator[str]:
-    """A message's ranges end one ``beyond`` their last number, an enum's at it."""
-    for one in owner.reserved_range:
-        yield f"reserved {one.start};" if one.start == one.end - beyond else f"reserved {one.start} to {one.end - beyond};"
+    """Yields the ``reserved`` statements of a Protobuf message or enum. ``beyond`` is 1 for a message, whose ranges end after
+    their last number, and 0 for an enum, whose ranges end at it."""
+    for span in owner.reserved_range:
+        yield f"reserved {span.start};" if span.start == span.end - beyond else f"reserved {span.start} to {span.end - beyond};"
     yield from (f'reserved "{name}";' for name in owner.reserved_name)
 
 
 def _field_lines(message: Any) -> Iterator[str]:
-    maps = {(message.name, one.name): one.field for one in message.nested_type if one.options.map_entry}
+    maps = {(message.name, nested.name): nested.field for nested in message.nested_type if nested.options.map_entry}
     oneofs: dict[str, list[str]] = {}
     for field in message.field:
-        kind = field.type_name or _scalar(field)
+        type_name = field.type_name or _scalar(field)
         rest = f"{field.name} = {field.number};"
-        if entry := maps.get(tuple(kind.split(".")[-2:])):
+        if entry := maps.get(tuple(type_name.split(".")[-2:])):
             yield f"map<{_scalar(entry[0])}, {entry[1].type_name or _scalar(entry[1])}> {rest}"
         elif field.proto3_optional:
-            yield f"optional {kind} {rest}"
+            yield f"optional {type_name} {rest}"
         elif field.HasField("oneof_index"):
-            oneofs.setdefault(message.oneof_decl[field.oneof_index].name, []).append(f"{kind} {rest}")
+            oneofs.setdefault(message.oneof_decl[field.oneof_index].name, []).append(f"{type_name} {rest}")
         else:
-            yield f"{'repeated ' if field.label == field.LABEL_REPEATED else ''}{kind} {rest}"
+            yield f"{'repeated ' if field.label == field.LABEL_REPEATED else ''}{type_name} {rest}"
     yield from (f"oneof {name} {{ {' '.join(fields)} }}" for name, fields in oneofs.items())
 
 
@@ -163,11 +171,12 @@ def _read_varint(source: io.BytesIO) -> int:
 
 
 def _properties(schema: Schema) -> Schema:
-    """Returns the fields of a class, also one in a list, a dict or an optional field."""
-    for one in alternatives(schema):
-        if "properties" in one:
-            return dict(one["properties"])
-        if isinstance(inner := one.get("items") or one.get("additionalProperties"), dict):
+    """Returns the field schemas of the class that a JSON Schema describes, looking inside a list, a dict or an optional
+    field."""
+    for alternative in alternatives(schema):
+        if "properties" in alternative:
+            return dict(alternative["properties"])
+        if isinstance(inner := alternative.get("items") or alternative.get("additionalProperties"), dict):
             return _properties(inner)
     return {}
 
@@ -185,10 +194,10 @@ def _add_numbers(schema: Schema, descriptor: Any) -> None:
         if field is None:
             raise ConfigError(f"{descriptor.full_name} has no field {name!r}; add it there, or remove it from the event")
         value = _entry(field) or field
-        for one in alternatives(declared):
-            one["protobuf"] = f"{_scalar(value)} = {field.number}"
+        for alternative in alternatives(declared):
+            alternative["protobuf"] = f"{_scalar(value)} = {field.number}"
             if value.enum_type is not None:
-                one["numbers"] = {known.name: known.number for known in value.enum_type.values}
+                alternative["numbers"] = {known.name: known.number for known in value.enum_type.values}
         _check_default(declared, field)
         if value.message_type is not None:
             _add_numbers(declared, value.message_type)
@@ -206,22 +215,23 @@ def _check_default(declared: Schema, field: Any) -> None:
 
 
 def _fields(message: Any, schema: Schema) -> dict[str, Any]:
-    """Returns the message's values. ``json_format`` would write 64-bit integers as text, and leave out what was None."""
-    found: dict[str, Any] = {}
+    """Converts a Protobuf message to a dict. ``json_format`` is not used, because it would write 64-bit integers as text and
+    leave out fields that were None."""
+    values: dict[str, Any] = {}
     properties = _properties(schema)
     for name in properties or message.DESCRIPTOR.fields_by_name:
         field = message.DESCRIPTOR.fields_by_name[name]
         value = getattr(message, name)
         declared = properties.get(name, {})
         if (entry := _entry(field)) is not None:
-            found[name] = {key: _value(value[key], entry, declared) for key in sorted(value)}
+            values[name] = {key: _value(value[key], entry, declared) for key in sorted(value)}
         elif field.is_repeated:
-            found[name] = [_value(one, field, declared) for one in value]
+            values[name] = [_value(item, field, declared) for item in value]
         elif not field.has_presence or message.HasField(name):
-            found[name] = _value(value, field, declared)
-        elif any(one.get("type") == "null" for one in alternatives(declared)):
-            found[name] = None
-    return found
+            values[name] = _value(value, field, declared)
+        elif any(alternative.get("type") == "null" for alternative in alternatives(declared)):
+            values[name] = None
+    return values
 
 
 def _value(value: Any, field: Any, schema: Schema) -> Any:

@@ -44,7 +44,7 @@ TO_QUEUES, REPLY_QUEUE = "queue:*", "ce_replyqueue"
 FAILED = "bothends-request-failed"
 _OWN_QUEUE = re.compile(r"bothends-group\..*|(?!amq\.).*(-[0-9]{1,4}|\.about)", re.DOTALL)
 _ERRORS_SHOWN_TO_CALLER = frozenset({"Permanent", "Undecodable", "EffectNotAllowed", "RequestFailed"})
-"""Errors whose text a caller gets. Others may quote SQL parameters, or a URL with its password."""
+"""The errors whose text is sent to the caller. Other errors may quote SQL parameters, or a URL with its password."""
 _HIDDEN_ERROR = "the receiver's dead letter has the error"
 DISCARDED_LETTER = "an operator has discarded the request"
 
@@ -58,8 +58,9 @@ class Failed(msgspec.Struct):
 
     @property
     def is_of_dead_letter(self) -> bool:
-        """Whether the receiver's handler has failed. It may then have chosen any ``reason``, and have had any effect. Receivers
-        of all releases send these texts, so they must not change."""
+        """Whether this failure reply comes from a dead letter, so that the receiver's handler has run and failed. The handler
+        may then have chosen any ``reason``, and have had any effect. Receivers of all releases send the texts that are compared
+        here, so they must not change."""
         return self.error in (_HIDDEN_ERROR, DISCARDED_LETTER) or self.error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER
 
 
@@ -69,6 +70,8 @@ means that the step will never be carried out."""
 
 
 class Reply(NamedTuple):
+    """The encoded reply to a request, as it is stored."""
+
     type: str
     version: int
     body: bytes
@@ -84,7 +87,8 @@ def dead_letter_failure(reason: str, error: str) -> Reply:
 
 
 def is_reply_queue(name: str) -> bool:
-    """Returns whether replies may go to this queue of RabbitMQ. A topic's partitions and bothends' notes are queues too."""
+    """Returns whether replies may be sent to this RabbitMQ queue. The queues that hold a topic's partitions or bothends' own
+    metadata are refused."""
     return _OWN_QUEUE.fullmatch(name) is None
 
 

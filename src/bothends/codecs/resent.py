@@ -26,9 +26,9 @@ __all__ = [
 
 HEADER = "bothends-resent"
 NAMES = (HEADER, "bothends-restored")
-"""The second is for ``RESTORE``, which workers of 0.2.0 would take for a resend."""
+"""The names of the header. The second is used for ``RESTORE``, which workers of 0.2.0 would mistake for a resend."""
 ID_PREFIX = "resent:"
-"""Begins the id of the outbox row that carries such a copy. The record has the event's own id."""
+"""The prefix of the id of an outbox row that carries a resent copy. The published record has the event's own id."""
 RESTORE, RECOVERY = "restore", "recovery"
 """Causes of records that no operator has sent, and that may be first deliveries: a relay has found the event in a restored
 backup, or the consumer reads it after its position was lost."""
@@ -41,30 +41,32 @@ _Id = Annotated[str, msgspec.Meta(pattern=r"\A[^\x00]*\Z")]
 
 
 class Resent(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Times are Unix seconds, by the clock of the producer's database.
+    """The header of a resent event, from which a consumer decides whether running the event would break its key's order.
 
-    An event must not run if the inbox has a later one of its key. A few are listed in ``later``. Many go ahead in *probes*:
-    copies that never run, and only ask how far the inbox has the key."""
+    An event must not run if the inbox has a later event of its key. A few later ids are listed in ``later``. If there are many,
+    they are sent ahead in *probes*: copies that never run, and only ask how far the inbox has got with the key. Times are Unix
+    seconds, by the clock of the producer's database.
+    """
 
     resend: Annotated[_Id, msgspec.Meta(max_length=64)]
-    """Names the operator's command, or is ``RESTORE`` or ``RECOVERY``."""
+    """The id of the operator's resend command, or ``RESTORE`` or ``RECOVERY``."""
     first: _Time
     """No consumer can have had the event before this time."""
     sent: _Time
     to: list[str] | None = None
-    """The consumers that it is for. None: all."""
+    """The consumers that the resent event is meant for. None means all consumers."""
     later: list[_Id] = []
     place: _Count = 0
     """The event's place in the order of its key, if the key has ``probes``."""
     probes: _Count = 0
     probe: _Count = 0
-    """The number of this probe, from 1. 0: it is none."""
+    """The number of this probe, from 1. It is 0 if this record is not a probe."""
     places: list[_Count] = []
-    """Of a probe: the place of each of ``later``."""
+    """In a probe: the place of each id in ``later`` in the order of the key."""
     after: int | None = None
     """The newest kept page that was searched for later events. The relay adds those published since, and removes this."""
     overtaken: bool = False
-    """Whether the key has too many later events to ask for."""
+    """Whether the key has too many later events to check them all in the inbox."""
 
 
 _UNREADABLE = Resent("", first=0.0, sent=0.0, overtaken=True)
@@ -76,7 +78,8 @@ def encode(resent: Resent) -> tuple[str, bytes]:
 
 
 def find(headers: Headers) -> Resent | None:
-    """Returns what the header says, or None without one. One that cannot be read proves nothing, and says so."""
+    """Returns the decoded ``bothends-resent`` header, or None if there is none. An unreadable header is returned as
+    ``overtaken``, since it cannot prove that the event is still in order."""
     for name, value in headers:
         if name in NAMES:
             try:
@@ -87,11 +90,12 @@ def find(headers: Headers) -> Resent | None:
 
 
 def hidden(message: Message) -> Message:
-    """Returns the message without the header. A handler may pass its headers on, and a new event must not count as resent."""
-    headers = [one for one in message.headers if one[0] not in NAMES]
+    """Returns the message without its ``bothends-resent`` header. A handler may pass its headers on, and a new event must not
+    count as resent."""
+    headers = [header for header in message.headers if header[0] not in NAMES]
     return message if len(headers) == len(message.headers) else replace(message, headers=headers)
 
 
 def bytes_of(id: str) -> int:
-    """Returns how much of ``LATER_BYTES`` an id takes, with its place."""
+    """Returns how many bytes a later event's id and its place take in the resend header, which ``LATER_BYTES`` limits."""
     return len(id.encode()) + 14

@@ -25,25 +25,26 @@ def json_schema(cls: Any) -> Schema:
     return _inlined(plain, plain.get("$defs", {}), "#", {})
 
 
-def _inlined(schema: Schema, classes: Schema, pointer: str, around: dict[str, str]) -> Schema:
-    """``around`` has the pointers of the enclosing classes, to which a class that contains itself refers."""
-    found: Schema = {}
-    for word, value in schema.items():
-        at = f"{pointer}/{word}"
-        if word == "$ref" and value in around:
-            found[word] = around[value]
-        elif word == "$ref":
-            found |= _inlined(classes[value.rpartition("/")[2]], classes, pointer, around | {value: pointer})
-        elif word in ("properties", "patternProperties"):
-            found[word] = {name: _inlined(one, classes, f"{at}/{name}", around) for name, one in value.items()}
-        elif word in ("anyOf", "oneOf", "allOf", "prefixItems"):
-            found[word] = [_inlined(one, classes, f"{at}/{number}", around) for number, one in enumerate(value)]
-        elif word in ("items", "additionalProperties", "propertyNames") and isinstance(value, dict):
-            found[word] = _inlined(value, classes, at, around)
-        elif word == "const":
-            found["enum"] = [value]
-        elif word == "default" and schema.get("uniqueItems") and value:
-            found[word] = sorted(value, key=repr)  # a set's order differs from process to process
-        elif word not in _LEFT_OUT:
-            found[word] = value
-    return found
+def _inlined(schema: Schema, classes: Schema, pointer: str, enclosing: dict[str, str]) -> Schema:
+    """Returns a JSON Schema with each ``$ref`` replaced by its definition from ``classes``. ``enclosing`` has the pointers of
+    the enclosing classes, so that a class that contains itself can refer to them."""
+    inlined: Schema = {}
+    for keyword, value in schema.items():
+        at = f"{pointer}/{keyword}"
+        if keyword == "$ref" and value in enclosing:
+            inlined[keyword] = enclosing[value]
+        elif keyword == "$ref":
+            inlined |= _inlined(classes[value.rpartition("/")[2]], classes, pointer, enclosing | {value: pointer})
+        elif keyword in ("properties", "patternProperties"):
+            inlined[keyword] = {name: _inlined(member, classes, f"{at}/{name}", enclosing) for name, member in value.items()}
+        elif keyword in ("anyOf", "oneOf", "allOf", "prefixItems"):
+            inlined[keyword] = [_inlined(member, classes, f"{at}/{number}", enclosing) for number, member in enumerate(value)]
+        elif keyword in ("items", "additionalProperties", "propertyNames") and isinstance(value, dict):
+            inlined[keyword] = _inlined(value, classes, at, enclosing)
+        elif keyword == "const":
+            inlined["enum"] = [value]
+        elif keyword == "default" and schema.get("uniqueItems") and value:
+            inlined[keyword] = sorted(value, key=repr)  # a set's order differs from process to process
+        elif keyword not in _LEFT_OUT:
+            inlined[keyword] = value
+    return inlined

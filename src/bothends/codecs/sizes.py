@@ -16,14 +16,16 @@ __all__ = ["REPLY_BYTES", "SMALL", "BrokerLimit"]
 SMALL = 8_000
 """An event with at most so many bytes of body and own headers fits every broker, whatever its key and attributes."""
 REPLY_BYTES = 8_000
-"""Room for the headers and the source that a reply gets after its handler has ended."""
+"""Bytes that are reserved for the headers and the source that a reply gets after its handler has ended."""
 _LATER_BYTES = 1_000
-"""Room for the envelope's fixed headers, and for what is added after the check: a trace's parent, a request's address."""
+"""Bytes that are reserved for the envelope's fixed headers, and for what is added after the check: a trace's parent and a
+request's reply address."""
 _CONTROLS = bytes(set(range(32)) - set(b"\t\n\r"))
 
 
 class BrokerLimit:
-    """The size limit of one service's broker. ``url`` is called once, for the first event that is not small."""
+    """Checks events against the message size limit of a service's broker. ``url`` is called once, for the first event that is
+    not small."""
 
     def __init__(self, url: Callable[[], str | None]) -> None:
         self._url = url
@@ -59,22 +61,22 @@ class BrokerLimit:
 def _limit_of(url: str | None) -> SizeLimit | None:
     if url is None or (limit := SCHEMES[url.partition("://")[0]].size) is None:
         return None
-    given = dict(parse_qsl(parts_of(url)[3])).get(limit.option)
-    if given is None:
+    option_value = dict(parse_qsl(parts_of(url)[3])).get(limit.option)
+    if option_value is None:
         return limit
-    if not (given.isascii() and given.isdigit() and len(given) < 10):
-        raise ConfigError(f"the broker URL's option {limit.option} is a number of bytes, not {given!r:.40}")
-    return limit._replace(bytes=int(given))
+    if not (option_value.isascii() and option_value.isdigit() and len(option_value) < 10):
+        raise ConfigError(f"the broker URL's option {limit.option} is a number of bytes, not {option_value!r:.40}")
+    return limit._replace(bytes=int(option_value))
 
 
 def _head_bytes(row: OutboxRow, limit: SizeLimit) -> int:
-    """Returns room for all that travels beside the body. A relay sends the key twice and no schema, and these brokers may
-    need base64 for a header."""
+    """Returns an upper estimate of the bytes that an event needs besides its body. A relay sends the key twice and no schema,
+    and these brokers may need base64 for a header."""
     texts = [row.id, row.source, row.type, row.content_type or "", *row.attributes.values()]
-    own = [(name, value) for name, value in row.headers if name not in (SCHEMA, SUBJECT)]
+    event_headers = [(name, value) for name, value in row.headers if name not in (SCHEMA, SUBJECT)]
     size = _LATER_BYTES + 2 * len(row.key or b"") + sum(len(text.encode()) for text in texts)
-    own_size = sum(len(name.encode()) + len(value) + 16 for name, value in own)
-    return 2 * (size + own_size) if limit.text_only else size + own_size * 4 // 3
+    headers_size = sum(len(name.encode()) + len(value) + 16 for name, value in event_headers)
+    return 2 * (size + headers_size) if limit.text_only else size + headers_size * 4 // 3
 
 
 def _is_text(body: bytes) -> bool:

@@ -37,7 +37,7 @@ class TimerOptions(TypedDict, total=False):
 
 
 class TimerCall(NamedTuple):
-    """One call of ``set``. All but the event and the values of its options is checked."""
+    """The arguments of one ``timers.set`` call. Everything is validated except the event and the values of its options."""
 
     event: object
     name: str
@@ -53,7 +53,8 @@ def timer_call(
     at_latest: timedelta | datetime | None,
     options: Mapping[str, object],
 ) -> TimerCall:
-    """Raises InvalidEvent for a wrong name or time, and TypeError for an unknown option."""
+    """Validates the arguments of ``timers.set``. Raises InvalidEvent for a wrong name or time, and TypeError for an unknown
+    option."""
     if unknown := sorted(options.keys() - TimerOptions.__annotations__.keys()):
         instead = _INSTEAD.get(unknown[0], f"there are {', '.join(TimerOptions.__annotations__)}")
         raise TypeError(f"timers.set has no option {unknown[0]!r}: {instead}")
@@ -71,7 +72,7 @@ def timer_call(
 
 
 def check_name(name: object) -> None:
-    """Raises InvalidEvent."""
+    """Raises InvalidEvent unless ``name`` is a valid timer name: text of 1 to ``NAME_MAX`` characters."""
     if not isinstance(name, str):
         raise InvalidEvent(f"a timer's name is a str, got {type(name).__qualname__}; write name=f'remind-{{id}}'")
     if not 0 < len(name) <= NAME_MAX:

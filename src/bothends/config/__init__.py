@@ -1,1 +1,2 @@
-"""Settings: their declarations, their values from flags, variables, files and code, and the URLs among them."""
+"""Declares the settings, resolves their values from flags, environment variables, files and code, and parses those that are
+URLs."""

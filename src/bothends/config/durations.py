@@ -13,9 +13,9 @@ _DURATION = re.compile(rf"(\d{{1,9}}(?:\.\d{{1,9}})?|\.\d{{1,9}}) ?({'|'.join(_U
 
 
 def seconds_of(text: str) -> float | None:
-    """Returns the seconds of a number with its unit, or None for any other text.
+    """Converts a duration such as ``90s`` or ``1.5h`` to seconds. Returns None for any other text.
 
-    A number alone is left to the caller: it counts only where a setting or an option has a unit of its own.
+    A number without a unit is left to the caller, since it is valid only where a setting or an option has a default unit.
     """
-    found = _DURATION.fullmatch(text.strip())
-    return None if found is None else float(Decimal(found[1]) * _UNITS[found[2]])
+    match = _DURATION.fullmatch(text.strip())
+    return None if match is None else float(Decimal(match[1]) * _UNITS[match[2]])

@@ -27,10 +27,10 @@ def for_libpq(query: str) -> str:
     """Returns the query of a URL with libpq's names, and without the parameters that mean nothing to other connections. Leaves
     a parameter as it is if it is unknown, or if libpq's name for it is given too."""
     pairs = [pair.partition("=") for pair in query.split("&")]
-    given = {name for name, _, _ in pairs}
+    names = {name for name, _, _ in pairs}
     kept = []
     for name, equals, value in pairs:
-        if name in _RENAMED and _RENAMED[name] not in given:
+        if name in _RENAMED and _RENAMED[name] not in names:
             kept.append(f"{_RENAMED[name]}={_SSL_MODES.get(value.lower(), value) if name == 'ssl' else value}")
         elif name not in _OF_THE_CLIENT:
             kept.append(name + equals + value)

@@ -1,6 +1,6 @@
-"""Asks for a short-lived password: ``password_from=module:function`` in a URL names the function that returns it.
+"""Fetches short-lived passwords: ``password_from=module:function`` in a URL names the function that returns one.
 
-The name travels with the URL, so it reaches every process and every connection.
+The function's name travels with the URL, so it reaches every process and every connection.
 """
 
 from __future__ import annotations
@@ -23,18 +23,19 @@ __all__ = ["ANSWER_S", "PARAMETER", "NoPassword", "ask", "checked", "imported", 
 PARAMETER = "password_from"
 ANSWER_S = 10.0
 _CALLS_MAX = 100
-"""Most calls that run at once. A call that hangs keeps its thread."""
+"""The most calls of password functions that may run at once. A call that hangs keeps its thread."""
 _TEXT_MAX = 500
 _THREAD = "bothends-password"
 _NAME = re.compile(r"[^\W\d]\w*(?:\.[^\W\d]\w*)*:[^\W\d]\w*")
 
 
 class NoPassword(Exception):
-    """Raised when the function gives no password now. Callers report it as an outage of their server."""
+    """The ``password_from`` function failed, hung or returned no password. Callers report this as an outage of their server."""
 
 
 def checked(name: object) -> str:
-    """Returns ``name``. Raises ConfigError unless it is ``module:function``, without showing it: it may be a password."""
+    """Returns ``name`` if it has the form ``module:function``. Otherwise raises ConfigError without showing the value, which
+    may be a password."""
     if not isinstance(name, str) or not _NAME.fullmatch(name):
         raise ConfigError(
             f"{PARAMETER}= in a URL must name the function that returns the password; write it like "
@@ -44,7 +45,8 @@ def checked(name: object) -> str:
 
 
 def taken_from(url: str) -> tuple[str, str]:
-    """Returns ``url`` without the parameter, and the function's name, which is empty if there is none. Raises ConfigError."""
+    """Splits the parameter ``password_from`` off a URL. Returns the remaining URL and the function's name, which is empty if
+    there is none. Raises ConfigError for an invalid name."""
     query = parts_of(url)[3]
     pairs = [pair.partition("=") for pair in query.split("&")]
     names = [checked(unquote(value)) for name, _, value in pairs if name == PARAMETER]
@@ -55,7 +57,8 @@ def taken_from(url: str) -> tuple[str, str]:
 
 
 def ask(name: str) -> str:
-    """Calls the function, in a thread of its own, and waits up to ``ANSWER_S`` for it. No error shows what it returned.
+    """Returns the password from the function ``name`` (``module:function``). Calls it in a separate thread, and waits up to
+    ``ANSWER_S``. No error shows what the function returned.
 
     Raises ConfigError if there is no such function, and NoPassword if it fails, hangs or returns no password.
     """
@@ -81,24 +84,26 @@ def ask(name: str) -> str:
     [result] = results
     if not isinstance(result, str):
         raise NoPassword(f"{PARAMETER}={name} returned a {type(result).__name__}; return the password itself, as a str")
-    password = result.rstrip("\r\n")  # as read from a file
+    password = result.rstrip("\r\n")  # A password that was read from a file may end with a line break.
     if not password or not password.isprintable():
         raise NoPassword(f"{PARAMETER}={name} returned a text that is empty or has control characters; return the password")
     return password
 
 
 def imported(name: str) -> Callable[[], object]:
-    """Returns the function. Raises as ``ask`` does."""
+    """Imports and returns the password function ``name`` (``module:function``). Raises ConfigError if there is no such plain
+    function, and NoPassword if its module raises an error during the import."""
     module, _, attribute = name.partition(":")
     if module not in sys.modules and os.getcwd() not in sys.path:
-        sys.path.append(os.getcwd())  # a command without an APP has not done so
+        # A command that loads no APP has not put the working directory on the path.
+        sys.path.append(os.getcwd())
     try:
         function: Callable[[], object] | None = getattr(importlib.import_module(module), attribute, None)
     except (ImportError, SyntaxError) as error:
         raise ConfigError(
             f"{PARAMETER}={name} cannot be imported ({error}); correct the name, or start in the folder that has the module"
         ) from error
-    except Exception as error:  # it may ask a server while it is imported
+    except Exception as error:  # The module may call a server while it is imported.
         raise _raised(name, error) from None
     if not callable(function) or inspect.iscoroutinefunction(function):
         raise ConfigError(f"{PARAMETER}={name} is no plain function; write `def {attribute}() -> str` in {module}")
@@ -106,7 +111,7 @@ def imported(name: str) -> Callable[[], object]:
 
 
 def _raised(name: str, error: BaseException) -> NoPassword:
-    said = " ".join(str(error).split())[:_TEXT_MAX]
+    error_text = " ".join(str(error).split())[:_TEXT_MAX]
     return NoPassword(
-        f"{PARAMETER}={name} raised {type(error).__name__} ({said}); check the function and the service that it asks"
+        f"{PARAMETER}={name} raised {type(error).__name__} ({error_text}); check the function and the service that it asks"
     )

@@ -38,7 +38,8 @@ _NORMAL = {"database_url": normal_database, "broker_url": normal_broker, "regist
 
 
 class Configured(Protocol):
-    """A service as this module sees it: its name, and as attributes the settings given in code (see ``DECLARED``)."""
+    """The part of a ``Service`` that settings are resolved from: its name, and as attributes the settings given in code (see
+    ``DECLARED``)."""
 
     @property
     def name(self) -> str: ...
@@ -57,15 +58,15 @@ def resolve(service: Configured, flags: Mapping[str, object] | None = None) -> S
     _check_toml(toml, service.name)
     values: dict[str, Any] = {}
     origins: dict[str, str] = {}
-    for row in DECLARED.values():
-        in_code = getattr(service, row.from_code) if row.from_code is not None else None
-        found = _find(row, service.name, in_code, flags, toml)
-        if found is None:
-            origins[row.name] = "default"
+    for setting in DECLARED.values():
+        in_code = getattr(service, setting.from_code) if setting.from_code is not None else None
+        raw_and_origin = _find(setting, service.name, in_code, flags, toml)
+        if raw_and_origin is None:
+            origins[setting.name] = "default"
             continue
-        raw, origins[row.name] = found
-        value = row.parse(raw, origins[row.name])
-        values[row.name] = _NORMAL[row.name](value) if row.name in _NORMAL else value
+        raw, origins[setting.name] = raw_and_origin
+        value = setting.parse(raw, origins[setting.name])
+        values[setting.name] = _NORMAL[setting.name](value) if setting.name in _NORMAL else value
     if origins["group_prefix"] == "default":
         _check_lost_prefix(toml, service.name)
     return Settings(service=service.name, origins=origins, **values)
@@ -77,56 +78,57 @@ def resolve_all(services: Sequence[Configured], flags: Mapping[str, object] | No
     Raises ConfigError if a general variable such as ``BOTHENDS_DATABASE_URL`` would replace URLs that differ between the
     services in code.
     """
-    found = {service.name: resolve(service, flags) for service in services}
-    for row in DECLARED.values():
-        if row.from_code is None or row.name not in _NORMAL:
+    settings = {service.name: resolve(service, flags) for service in services}
+    for setting in DECLARED.values():
+        if setting.from_code is None or setting.name not in _NORMAL:
             continue
-        general = f"BOTHENDS_{row.name.upper()}"
-        meant = [s for s in services if found[s.name].origins[row.name].removesuffix("_FILE") == general]
-        in_code = {getattr(s, row.from_code) for s in meant} - {None}
+        general = f"BOTHENDS_{setting.name.upper()}"
+        affected = [s for s in services if settings[s.name].origins[setting.name].removesuffix("_FILE") == general]
+        in_code = {getattr(s, setting.from_code) for s in affected} - {None}
         if len(in_code) > 1:
-            names = ", ".join(s.name for s in meant if getattr(s, row.from_code))
-            own = " or ".join(_variable(s.name, row.name) for s in meant[:2])
+            names = ", ".join(s.name for s in affected if getattr(s, setting.from_code))
+            variables = " or ".join(_variable(s.name, setting.name) for s in affected[:2])
             raise ConfigError(
-                f"{general} is set, but the services {names} declare different values of {row.from_code}= in code; "
-                f"set the variable of each service instead ({own}), or remove {general}"
+                f"{general} is set, but the services {names} declare different values of {setting.from_code}= in code; "
+                f"set the variable of each service instead ({variables}), or remove {general}"
             )
-    return found
+    return settings
 
 
 def relay_source(service: str, in_code: str | None) -> Source:
-    """Finds ``relay_source`` alone, for a program that only adds events. Raises ConfigError as ``resolve`` does."""
-    row = DECLARED["relay_source"]
-    found = _find(row, service, in_code, {}, read_toml())
-    return cast("Source", row.default if found is None else row.parse(*found))
+    """Resolves only the setting ``relay_source``, for a program that only adds events. Raises ConfigError for an invalid
+    value."""
+    setting = DECLARED["relay_source"]
+    raw_and_origin = _find(setting, service, in_code, {}, read_toml())
+    return cast("Source", setting.default if raw_and_origin is None else setting.parse(*raw_and_origin))
 
 
 def broker_url(service: str, in_code: str | None) -> str | None:
-    """Finds ``broker_url`` alone, as ``relay_source`` does."""
-    row = DECLARED["broker_url"]
-    found = _find(row, service, in_code, {}, read_toml())
-    return None if found is None else normal_broker(row.parse(*found))
+    """Resolves only the setting ``broker_url``, or returns None if it is not set. Raises ConfigError for an invalid value."""
+    setting = DECLARED["broker_url"]
+    raw_and_origin = _find(setting, service, in_code, {}, read_toml())
+    return None if raw_and_origin is None else normal_broker(setting.parse(*raw_and_origin))
 
 
 def _find(
-    row: Declared,
+    setting: Declared,
     service: str,
     in_code: object,
     flags: Mapping[str, object],
     toml: Mapping[str, Any],
 ) -> tuple[object, str] | None:
-    if flags.get(row.name) is not None:
-        return flags[row.name], row.option
-    for name in (_variable(service, row.name), f"BOTHENDS_{row.name.upper()}"):
-        if (found := _from_environment(name)) is not None:
-            return found
+    if flags.get(setting.name) is not None:
+        return flags[setting.name], setting.option
+    for name in (_variable(service, setting.name), f"BOTHENDS_{setting.name.upper()}"):
+        if (raw_and_origin := _from_environment(name)) is not None:
+            return raw_and_origin
     if in_code is not None:
-        return in_code, f"Service({service!r}, {row.from_code}=)"
-    own = toml.get(service)
-    if isinstance(own, Mapping) and row.name in own:
-        return own[row.name], f"{toml.get('', 'TOML')} [{service}]"
-    if row.name in toml:
-        return toml[row.name], str(toml.get("", "TOML"))
+        return in_code, f"Service({service!r}, {setting.from_code}=)"
+    service_table = toml.get(service)
+    if isinstance(service_table, Mapping) and setting.name in service_table:
+        return service_table[setting.name], f"{toml.get('', 'TOML')} [{service}]"
+    if setting.name in toml:
+        return toml[setting.name], str(toml.get("", "TOML"))
     return None
 
 
@@ -176,17 +178,17 @@ def read_toml() -> dict[str, Any]:
 
 
 def _check_toml(toml: Mapping[str, Any], service: str) -> None:
-    """Refuses a name that is no setting, among the general ones and those of this service."""
+    """Raises ConfigError if the general TOML table, or the table of this service, has a name that is not a setting."""
     file = toml.get("", "TOML")
     for table, where in ((toml, ""), (_tables(toml).get(service, {}), f" [{service}]")):
         for name, value in table.items():
             if name not in ("", "app") and name not in DECLARED and not isinstance(value, Mapping):
-                raise ConfigError(f"{file}{where}: there is no setting {name!r}{_perhaps(name)}")
+                raise ConfigError(f"{file}{where}: there is no setting {name!r}{_suggest_setting(name)}")
 
 
 def _check_lost_prefix(toml: Mapping[str, Any], service: str) -> None:
-    """Refuses a ``group_prefix`` that is surely meant for this service and does not reach it: its workers would take the
-    events of another environment. Other tables that set nothing are only reported."""
+    """Raises ConfigError for a ``group_prefix`` in a misnamed TOML table that is clearly meant for this service. Without the
+    prefix, its workers would consume another environment's events. Other unused tables are only reported."""
     for name, table in _tables(toml).items():
         meant = name.removeprefix("tool.bothends.").lower().replace("_", "-") in (service, "tool.bothends")
         if meant and table.get("group_prefix"):
@@ -199,13 +201,13 @@ def _check_lost_prefix(toml: Mapping[str, Any], service: str) -> None:
 
 def _tables(toml: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
     """Returns the tables at any depth by their dotted names, but not those that hold only other tables."""
-    found = {}
+    tables = {}
     for name, table in toml.items():
         if isinstance(table, Mapping):
             if not table or not all(isinstance(value, Mapping) for value in table.values()):
-                found[name] = table
-            found |= {f"{name}.{inner}": below for inner, below in _tables(table).items()}
-    return found
+                tables[name] = table
+            tables |= {f"{name}.{inner}": below for inner, below in _tables(table).items()}
+    return tables
 
 
 def _heading(toml: Mapping[str, Any], table: str) -> str:
@@ -220,7 +222,7 @@ def unused_tables(services: Iterable[Configured]) -> list[str]:
     return [_heading(toml, name) for name in _tables(toml) if name not in names]
 
 
-def _perhaps(name: str) -> str:
+def _suggest_setting(name: str) -> str:
     close = difflib.get_close_matches(name.lower(), DECLARED, n=1)
     return f"; is it {close[0]!r}?" if close else "; `bothends config` lists them"
 
@@ -238,7 +240,8 @@ def unknown_variables(services: Sequence[Configured]) -> list[str]:
 
 
 def app_name(given: str | None = None) -> str:
-    """Returns ``given``, else ``BOTHENDS_APP``, else ``app`` in TOML. Raises ConfigError if all are missing."""
+    """Returns the application's module name: ``given``, else ``BOTHENDS_APP``, else ``app`` in TOML. Raises ConfigError if all
+    are missing."""
     name = given or os.environ.get("BOTHENDS_APP", "").strip() or read_toml().get("app")
     if not isinstance(name, str) or not name:
         raise ConfigError(
@@ -266,8 +269,8 @@ def need_source(settings: Settings, in_code: str | None = None) -> Source:
     """
     source = cast("Source", settings.relay_source)
     flag = DECLARED["relay_source"].option
-    told = source != "message" and settings.origins.get("relay_source") == flag
-    if told and relay_source(settings.service, in_code) == "message":
+    is_set_by_flag = source != "message" and settings.origins.get("relay_source") == flag
+    if is_set_by_flag and relay_source(settings.service, in_code) == "message":
         raise ConfigError(
             f"service {settings.service}: {flag} is {source}, but relay_source is message: its producers write events to "
             f"no table, so this relay would find none. Leave {flag} out, or first change the setting for the producers"
@@ -294,9 +297,9 @@ def _need(settings: Settings, value: str | None, name: str, example: str) -> str
 def shown(settings: Settings) -> list[tuple[str, object, str]]:
     """Returns (name, value, origin) of every setting, with secrets masked: for people, logs and ``--json``."""
     rows: list[tuple[str, object, str]] = []
-    for row in DECLARED.values():
-        value = getattr(settings, row.name)
-        if row.secret and value is not None:
-            value = mask(value) if row.name in _NORMAL else "***"
-        rows.append((row.name, value, settings.origins.get(row.name, "default")))
+    for setting in DECLARED.values():
+        value = getattr(settings, setting.name)
+        if setting.secret and value is not None:
+            value = mask(value) if setting.name in _NORMAL else "***"
+        rows.append((setting.name, value, settings.origins.get(setting.name, "default")))
     return rows

@@ -1,4 +1,4 @@
-"""The tables of stores and brokers: each URL scheme with its adapter, and what must be known before that is imported."""
+"""Lists the URL schemes of stores and brokers, each with its adapter and what must be known before the adapter is imported."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ __all__ = ["SCHEMES", "STORES", "Scheme", "SizeLimit", "StoreScheme"]
 
 
 class StoreScheme(NamedTuple):
+    """Describes the store adapter for one database URL scheme."""
+
     store: str
-    """The class, in the package of ``bothends.stores`` that is named like the scheme."""
+    """The name of the store's class, in the package of ``bothends.stores`` that is named after the scheme."""
     example: str
-    """A URL, for errors."""
+    """An example URL for error messages."""
     sqlalchemy: str
     """The URL of an SQLAlchemy engine with the store's driver."""
     sqlalchemy_async: str
@@ -25,33 +27,35 @@ STORES = {
     ),
     "sqlite": StoreScheme("SqliteStore", "sqlite:///path", "sqlite://", "sqlite+aiosqlite://"),
 }
-"""By ``Dialect.name``."""
+"""The store schemes, by ``Dialect.name``."""
 
 
 class SizeLimit(NamedTuple):
-    """What a broker takes of one event, where that is less than ``add`` allows everywhere."""
+    """A broker's size limits for one event, where they are lower than what ``add`` allows for every broker."""
 
     name: str
-    """The broker, as errors call it."""
+    """The broker's name in error messages."""
     bytes: int
     """Body, key and headers together."""
     head_bytes: int | None = None
     """Key and headers alone."""
     text_only: bool = False
-    """A body that is no text travels as base64, and the headers as JSON, whose escapes can double them."""
+    """Whether a body that is not text travels as base64, and the headers as JSON, whose escapes can double their size."""
     option: str = ""
     """The option of the URL that replaces ``bytes``."""
 
 
 class Scheme(NamedTuple):
+    """Describes the broker adapter for one broker URL scheme."""
+
     module: str
-    """In ``bothends.brokers``."""
+    """The adapter's module in ``bothends.brokers``."""
     broker: str
     client: str = ""
     """The module that the adapter needs; ``extra`` is the extra of bothends that installs it. Empty: none."""
     extra: str = ""
     port: int | None = None
-    """The port of a URL that names none. None: the demo cannot put its proxy in front of such a URL."""
+    """The default port for a URL that names none. If None, the demo cannot put its proxy in front of such a URL."""
     size: SizeLimit | None = None
 
 

@@ -18,17 +18,18 @@ from bothends.errors import ConfigError
 __all__ = ["DECLARED", "Declared", "Settings", "Source", "reference"]
 
 Source = Literal["auto", "poll", "wal", "message"]
-"""Where relays read."""
+"""Where relays read events from: the outbox table or the write-ahead log."""
 
 _WORDS = {"yes": True, "on": True, "no": False, "off": False}
-"""Accepted besides 1, true, 0 and false."""
+"""Words that a boolean setting accepts besides 1, true, 0 and false."""
 _UNIT_S = {"seconds": 1, "days": 86_400}
 """The units of settings that are durations."""
 
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """One setting. ``low`` and ``high`` are inclusive; for text they limit its length."""
+    """The declaration of one setting: its name, type, default and allowed values. ``low`` and ``high`` are inclusive, and for
+    text they limit the length."""
 
     name: str
     kind: type
@@ -40,11 +41,11 @@ class Declared:
     choices: tuple[str, ...] = ()
     secret: bool = False
     from_code: str | None = None
-    """The attribute of ``Service`` that sets it in code."""
+    """The attribute of ``Service`` that sets this setting in code."""
     flag: str = ""
     """The command's option, if its name differs from the setting's."""
     verbatim: bool = False
-    """Whether white space around its text is kept. ``config.urls`` removes it from URLs."""
+    """Whether white space around the value is kept. ``config.urls`` removes it from URLs."""
 
     @property
     def option(self) -> str:
@@ -390,9 +391,11 @@ def reference() -> str:
         "| Setting | Variable | Accepts | Default | Meaning |",
         "| --- | --- | --- | --- | --- |",
     ]
-    for row in DECLARED.values():
-        default = "none" if row.default is None else f"`{row.default}`" if row.default != "" else "empty"
-        lines.append(f"| `{row.name}` | `BOTHENDS_{row.name.upper()}` | {row.wants()} | {default} | {row.doc} |")
+    for setting in DECLARED.values():
+        default = "none" if setting.default is None else f"`{setting.default}`" if setting.default != "" else "empty"
+        lines.append(
+            f"| `{setting.name}` | `BOTHENDS_{setting.name.upper()}` | {setting.wants()} | {default} | {setting.doc} |"
+        )
     lines += [
         "",
         "Two more are read before any service is known: `BOTHENDS_APP` (or `[tool.bothends] app`), the "

@@ -42,7 +42,8 @@ def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[s
 
 
 def _file(rest: str, what: str) -> str:
-    """Drops white space after a file's name, unless a file with that very name exists: it may hold events."""
+    """Strips trailing white space from the file path of a URL, unless a file with exactly that name exists, since it may hold
+    events. Raises ConfigError if both files exist."""
     path = rest.removeprefix("/")
     if path == path.rstrip() or not os.path.isfile(path):
         return rest.rstrip()
@@ -99,12 +100,12 @@ def parts_of(url: str) -> tuple[str, str, str, str]:
 
 def addresses(hosts: str) -> list[tuple[str, str]]:
     """Returns host and port of each address in ``a:5432,b,[::1]:5433``. The port is empty if there is none."""
-    found = []
-    for one in hosts.split(","):
-        bracket, closing, rest = one.partition("]")
-        host, port = (bracket.removeprefix("["), rest.removeprefix(":")) if closing else one.partition(":")[::2]
-        found.append((unquote(host).lower(), port))
-    return found
+    pairs = []
+    for address in hosts.split(","):
+        bracket, closing, rest = address.partition("]")
+        host, port = (bracket.removeprefix("["), rest.removeprefix(":")) if closing else address.partition(":")[::2]
+        pairs.append((unquote(host).lower(), port))
+    return pairs
 
 
 def address_of(url: str) -> str:

@@ -9,7 +9,7 @@ __all__ = ["PAUSE_MAX_S", "Backoff", "Breaker"]
 
 
 class Backoff(NamedTuple):
-    """Pauses that grow by ``factor`` from ``first_s`` up to ``cap_s`` seconds."""
+    """An exponential backoff: pauses that grow by ``factor`` from ``first_s`` up to ``cap_s`` seconds."""
 
     first_s: float
     cap_s: float
@@ -31,8 +31,8 @@ _PAUSES = Backoff(0.1, PAUSE_MAX_S)
 
 @dataclass(slots=True)
 class Breaker:
-    """Counts failures in a row of a broker or a topic. It opens at the first; then one probe is sent after each pause, until
-    one is answered. Times are seconds of a monotonic clock, ``jitter`` is a random number in [0, 1)."""
+    """A circuit breaker for one broker or topic. It opens at the first failure. One probe is then sent after each backoff
+    pause, until a probe is answered. Times are seconds of a monotonic clock, and ``jitter`` is a random number in [0, 1)."""
 
     failures: int = 0
     probe_at: float = 0.0
@@ -43,13 +43,13 @@ class Breaker:
         return self.failures > 0
 
     def fail(self, now: float, jitter: float, reason: str) -> None:
-        """Notes a failure of the server or of a probe. The next probe is due after at most ``PAUSE_MAX_S``."""
+        """Records a failure of the server or of a probe, and schedules the next probe at most ``PAUSE_MAX_S`` from now."""
         self.failures += 1
         self.reason = reason
         self.probe_at = now + _PAUSES.after(self.failures, jitter)
 
     def due(self, now: float) -> bool:
-        """Whether the one probe of this pause may be sent."""
+        """Returns whether the breaker is open and its pause has ended, so that a probe may be sent."""
         return self.open and now >= self.probe_at
 
     def close(self) -> None:

@@ -11,9 +11,12 @@ T = TypeVar("T")
 
 
 def grouped(items: Iterable[tuple[T, Hashable, Hashable | None]]) -> list[list[T]]:
-    """Returns groups of items, in the order in which they must be handled. Items are given as (item, key, handler). Those
-    of one handler share a group; one whose handler is None has a group of its own. Items of one key keep their order,
-    across handlers too: an item opens a new group if its handler's group comes before an older item of its key."""
+    """Groups items into handler calls, and returns the groups in the order in which they must be handled.
+
+    Each item is given as (item, key, handler). Items of the same handler share a group, and an item whose handler is None gets
+    its own group. Items with the same key keep their order, even across handlers: an item starts a new group if its handler's
+    current group would run before an older item with that key.
+    """
     groups: list[list[T]] = []
     joinable: dict[Hashable, int] = {}
     latest: dict[Hashable, int] = {}

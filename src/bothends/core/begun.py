@@ -16,27 +16,29 @@ __all__ = ["failed_runs", "history_has_run", "history_with_not_sent", "history_w
 
 _UNDONE = "a run was rolled back or interrupted"
 _NOT_SENT_END = '"not_sent": true}]'
-"""How a history with the mark ends. A user's text cannot end it like this, because JSON escapes its quotation marks."""
+"""The last characters of a history that has the ``not_sent`` mark. A user's text cannot produce this ending, because JSON
+escapes its quotation marks."""
 
 
 def history_has_run(history: str) -> bool:
-    """Returns whether the history has a run that may have had an effect."""
+    """Returns whether a message's failure history (JSON) records a handler run that may have had an effect."""
     return history != "[]" and not history.endswith(_NOT_SENT_END)
 
 
 def failed_runs(history: str) -> list[dict[str, Any]]:
-    """Returns the entries of a history, without that of a run which was undone and has not failed."""
+    """Returns the entries of a message's failure history, except the entry for a run that was rolled back without failing."""
     return [entry for entry in json.loads(history) if entry.get("at") or entry.get("error") != _UNDONE]
 
 
 def history_with_not_sent(history: str) -> str:
-    """Marks the last entry, to say that neither this run nor an earlier one had an effect."""
+    """Returns the failure history with ``not_sent`` set on its last entry, which says that no run so far has had an effect."""
     *earlier, last = json.loads(history)
     return json.dumps([*earlier, last | {"not_sent": True}], ensure_ascii=False)
 
 
 def history_with_undone_run(history: str, *, attempt: int) -> str:
-    """Records a run that began, and was rolled back or interrupted without a failure of its own."""
+    """Returns the failure history with an entry for a run that began, but was rolled back or interrupted without failing. Adds
+    nothing if the history already records a run that may have had an effect."""
     if history_has_run(history):
         return history
     return history_with(history, at="", attempt=attempt, error=_UNDONE, trace="")

@@ -1,4 +1,4 @@
-"""Computes whether there is room for more parked messages, how fast events come, and when a backlog will be gone."""
+"""Computes whether more messages can be parked, how fast events arrive, and when a backlog will be gone."""
 
 from __future__ import annotations
 
@@ -7,28 +7,30 @@ from typing import NamedTuple
 
 __all__ = ["Room", "drain_s", "rate_per_s"]
 
-_ROOM_AGAIN = 0.9
+_RESUME_BELOW_SHARE = 0.9
 _WAITING_FACTOR = 10
 
 
 class Room(NamedTuple):
-    """Limits what may be parked for one consumer. At a limit the consumer is paused."""
+    """The most messages and bytes that may be parked for one consumer. The consumer is paused when it reaches either limit."""
 
     messages: int = 100_000
     bytes: int = 1_000 * 1024**2
 
     def for_waiting(self) -> Room:
-        """Returns the limit of the messages that wait at no attempt, which do not count for this one."""
+        """Returns the separate, larger capacity for parked messages that wait without using a retry. Those messages do not
+        count against the ordinary capacity."""
         return Room(self.messages * _WAITING_FACTOR, self.bytes * _WAITING_FACTOR)
 
     def is_full(self, messages: int, size: int, *, was_full: bool) -> bool:
-        """Returns whether a limit is reached. Once full, there is room again when a tenth of it is free."""
-        share = _ROOM_AGAIN if was_full else 1.0
+        """Returns whether the parked messages have reached the limit on count or size. If the capacity ``was_full``, it stays
+        full until a tenth of it is free."""
+        share = _RESUME_BELOW_SHARE if was_full else 1.0
         return messages >= self.messages * share or size >= self.bytes * share
 
 
 def drain_s(waiting: int, in_per_s: float, out_per_s: float) -> float | None:
-    """Returns the seconds until nothing waits any more at these rates, or None if the backlog never ends."""
+    """Returns the seconds until a backlog of ``waiting`` messages is gone at these rates, or None if it never shrinks."""
     if waiting <= 0:
         return 0.0
     net = out_per_s - in_per_s

@@ -9,7 +9,8 @@ __all__ = ["AtLeast", "at_least", "capped_names", "with_capped"]
 
 
 class AtLeast(int):
-    """A count whose real value may be higher. It is printed with a ``+``, and so is a sum with it. In JSON it is a number."""
+    """A count that stopped at a limit, so the real value may be higher. It is printed with a trailing ``+``, and so is any sum
+    that includes it. In JSON it is a plain number."""
 
     __slots__ = ()
 
@@ -26,15 +27,15 @@ class AtLeast(int):
 
 
 def at_least(count: int, stopped: bool) -> int:
-    """Returns ``count``, marked if counting has ``stopped`` before the end."""
+    """Returns ``count``, as a ``CappedCount`` (a lower bound) if counting ``stopped`` before the end."""
     return AtLeast(count) if stopped else count
 
 
 def capped_names(row: Mapping[str, object]) -> list[str]:
-    """Returns the names of the marked counts."""
+    """Returns the names of the fields in ``row`` whose counts stopped at a limit, and so are only lower bounds."""
     return [name for name, value in row.items() if isinstance(value, AtLeast)]
 
 
 def with_capped(row: dict[str, Any]) -> dict[str, Any]:
-    """Adds the field ``capped``, which tells readers of JSON the names of the marked counts."""
+    """Returns ``row`` with a field ``capped``, which tells readers of the JSON which counts are only lower bounds."""
     return row | {"capped": capped_names(row)}

@@ -37,17 +37,17 @@ __all__ = [
 TRIP_KEYS = 5
 """Different keys that must fail, with no success between, before the circuit opens."""
 PACE_MAX = 64
-"""Most keys of one step while resuming. After that step the circuit closes."""
+"""The most keys that are woken in one step while a circuit resumes. After that step the circuit closes."""
 RETRY_AFTER_MAX_S = 3_600.0
 HOLD_S = 900.0
-"""Seconds for which a circuit without a value holds back messages that have not been tried. They may be meant for a host
-that works, and probes alone might never reach them among a flood of failing ones."""
+"""Seconds for which an open circuit that is not split by ``by`` holds back messages that have not been tried. They may be meant
+for a host that works, and probes alone might never reach them among a flood of failing messages."""
 IDLE_S = 60.0
 """Seconds after which a circuit is deleted if no message waits for it."""
 _PROBE_PAUSES = Backoff(1.0, 20.0)
 _COSTLY_PROBE_PAUSES = Backoff(30.0, 900.0)
 _STEP_S = 1.0
-"""Least seconds between two probes, and between two steps while resuming."""
+"""The minimum seconds between two probes, and between two steps while resuming."""
 _WITH_VALUE = re.compile(r"(.*?) #([0-9a-f]{32}):(.*)")
 
 
@@ -57,9 +57,10 @@ def circuit_name(handler: str, use: Use | None) -> str:
 
 
 def split_circuit_name(name: str) -> tuple[str, str | None]:
-    """Returns the handler, and the value as operators may see it."""
-    found = _WITH_VALUE.fullmatch(name)
-    return (name, None) if found is None else (found[1], found[3] or f"#{found[2][:8]}")
+    """Splits a circuit's name into the handler's name and the ``by`` value as operators may see it (None if it has no
+    value)."""
+    match = _WITH_VALUE.fullmatch(name)
+    return (name, None) if match is None else (match[1], match[3] or f"#{match[2][:8]}")
 
 
 class CircuitState(enum.Enum):
@@ -78,14 +79,15 @@ class FailedCall(NamedTuple):
     system: str
     retry_after_s: float = 0.0
     is_costly: bool = False
-    """Whether it has left an unknown outcome for a person to resolve. Any further call may do the same."""
+    """Whether the run left an unknown outcome for a person to resolve. Any further call may do the same."""
 
 
 class Circuit(NamedTuple):
-    """The state of one circuit. It exists only from a failure until shortly after the last failed message has come back."""
+    """The state of one handler's circuit breaker. It exists only from a failure until shortly after the last failed message has
+    been retried."""
 
     held_since_s: float
-    """When it began to hold back the messages that have not been tried: see ``HOLD_S``."""
+    """When the circuit began to hold back messages that have not been tried. See ``HOLD_S``."""
     since_s: float
     """When the present failures began."""
     next_s: float
@@ -93,7 +95,8 @@ class Circuit(NamedTuple):
     state: CircuitState = CircuitState.CLOSED
     system: str = ""
     is_costly: bool = False
-    """Whether the latest failure was costly. Probes are then rare, and only an answered ``ctx.once`` call is a success."""
+    """Whether the latest failure left an unknown outcome. Probes are then rare, and only an answered ``ctx.once`` call counts
+    as a success."""
     keys: tuple[str, ...] = ()
     """The keys that have failed since the last success, up to ``TRIP_KEYS``."""
     probes: int = 0
@@ -116,11 +119,12 @@ class Circuit(NamedTuple):
         return self.state is not CircuitState.CLOSED
 
     def is_due(self, now_s: float) -> bool:
-        """Returns whether a probe or a step may begin. No pause is that long, unless the clock was set back."""
+        """Returns whether the next probe or resume step may begin. A due time further ahead than the longest possible pause
+        means that the clock was set back, so it counts as due too."""
         return not now_s < self.next_s <= now_s + RETRY_AFTER_MAX_S + _STEP_S
 
     def holds_untried(self, name: str, now_s: float) -> bool:
-        """Returns whether the circuit ``name`` keeps messages from their first run."""
+        """Returns whether this circuit, whose name is ``name``, currently holds back messages that have never run."""
         has_value = split_circuit_name(name)[1] is not None
         return self.is_open and (has_value or self.is_costly or now_s < self.held_since_s + HOLD_S)
 
@@ -129,23 +133,23 @@ class Circuit(NamedTuple):
 
 
 def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, delay_s: float, has_untried: bool) -> Circuit:
-    """Returns the state after a failed run, whose message comes back in ``delay_s`` seconds. ``has_untried`` says whether
-    messages that the circuit has held back earlier still wait for their first run."""
+    """Returns the circuit's state after a failed run, whose message is retried in ``delay_s`` seconds. ``has_untried`` says
+    whether messages that the circuit held back earlier still wait for their first run."""
     was_probe = circuit.is_open and circuit.probe == failed.key
     if circuit.is_open and not was_probe and (circuit.is_costly or not failed.is_costly):
         return circuit
-    noted = circuit._replace(
+    updated = circuit._replace(
         keys=circuit.keys if failed.key in circuit.keys else (*circuit.keys, failed.key)[:TRIP_KEYS],
         system=failed.system,
         is_costly=failed.is_costly,
         since_s=circuit.since_s if circuit.keys or circuit.is_tripped else now_s,
     )
-    if not circuit.is_open and len(noted.keys) < TRIP_KEYS:
-        return noted if circuit.is_tripped else noted._replace(next_s=max(circuit.next_s, now_s + delay_s))
+    if not circuit.is_open and len(updated.keys) < TRIP_KEYS:
+        return updated if circuit.is_tripped else updated._replace(next_s=max(circuit.next_s, now_s + delay_s))
     probes = circuit.probes + 1 if circuit.is_open else 0
     pause_s = (_COSTLY_PROBE_PAUSES if failed.is_costly else _PROBE_PAUSES).after(probes + 1)
     hold_from_s = now_s + max(0.0, failed.retry_after_s - HOLD_S)
-    return noted._replace(
+    return updated._replace(
         state=CircuitState.OPEN,
         held_since_s=circuit.held_since_s if circuit.is_open or has_untried else hold_from_s,
         next_s=now_s + max(pause_s, failed.retry_after_s),
@@ -156,11 +160,12 @@ def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, delay_s
 
 
 def after_success(circuit: Circuit, now_s: float, *, began_open: bool, was_answered: bool) -> Circuit:
-    """Returns the state after a successful run. ``began_open`` says whether the circuit was open when the run began, and
-    ``was_answered`` whether one of its ``ctx.once`` calls got an answer."""
+    """Returns the circuit's state after a successful run. ``began_open`` says whether the circuit was open when the run began,
+    and ``was_answered`` whether one of the run's ``ctx.once`` calls got an answer."""
     if circuit.is_open and not began_open:
         return circuit
-    if circuit.is_costly and not was_answered:  # the run has called nobody, so the next probe need not wait
+    # No outside call was answered, so this run does not show that the system is back. The next probe need not wait.
+    if circuit.is_costly and not was_answered:
         return circuit._replace(next_s=now_s, probe="") if circuit.is_open and circuit.probe else circuit
     if not circuit.is_open:
         return circuit._replace(keys=(), is_costly=False)
@@ -168,11 +173,13 @@ def after_success(circuit: Circuit, now_s: float, *, began_open: bool, was_answe
 
 
 def with_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
-    """Returns an open circuit in which ``key`` may run. If that run ends with another error, the next probe follows soon."""
+    """Returns the open circuit with ``key`` as its probe, the only key that may run. If that run ends with an unrelated error,
+    the next probe follows soon."""
     return circuit._replace(probe=key, next_s=now_s + _STEP_S)
 
 
 def after_step(circuit: Circuit, now_s: float) -> Circuit:
-    """Returns a resuming circuit whose ``pace`` keys may be woken now, or a closed one."""
+    """Returns a resuming circuit after its next step, which doubles ``pace``, the number of keys that may be woken now. Closes
+    the circuit once ``pace`` would exceed ``PACE_MAX``."""
     pace = 2 * max(circuit.pace, 1)
     return circuit.closed(now_s) if pace > PACE_MAX else circuit._replace(pace=pace, next_s=now_s + _STEP_S)

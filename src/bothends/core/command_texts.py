@@ -1,6 +1,7 @@
-"""Finds the commands in a text for people, as lists of words, so that changing a command never touches users' data.
+"""Finds bothends commands in error messages and advice, and splits them into words, so that a command can be rewritten without
+touching users' data.
 
-A text must quote such data: with ``shlex.quote`` in a command, and with ``repr`` elsewhere.
+The text must quote such data: with ``shlex.quote`` in a command, and with ``repr`` elsewhere.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _VERBS = (
     "--help|check|config|consumers|contracts|dead|doctor|erase|health|keys|limits|metrics|missing|outbox|plan|purge|relay"
     "|requests|run|running|sagas|scheduled|schema|status|topics|trace|web|work"
 )
-"""All but `init` and `demo`, which make projects of their own."""
+"""All subcommands except `init` and `demo`, which create their own projects."""
 _PROGRAM = rf"(?:(?:python )?manage\.py )?bothends(?= (?:{_VERBS})(?![\w-]|\.\w))"
 _SHELL_QUOTED = r"""'[^']*+'|"'\""""
 _WORD = rf"(?:{_SHELL_QUOTED}|[^\s`'])++"
@@ -29,13 +30,16 @@ _PIECE = re.compile(
     r"""|(?<![\w\\])b?(?:'(?:[^'\\\n]|\\.)*+'|"(?:[^"\\\n]|\\.)*+")"""
     r"|(?P<mark>`|; )"
 )
-"""A command in backticks, a command in prose, a quoted value, or a mark outside of these."""
+"""Matches a command in backticks, a command in prose, a quoted value, or a backtick or semicolon outside of these."""
 
 
 class Command(NamedTuple):
+    """A bothends command line that is mentioned in a message for people."""
+
     program: str
     words: tuple[str, ...]
-    """As they are typed, with their quotes. Without backticks around the command, words of the sentence may follow."""
+    """The arguments as they are typed, with their quotes. If the command is not in backticks, words of the sentence may
+    follow."""
     in_backticks: bool = False
 
     def __str__(self) -> str:
@@ -51,7 +55,8 @@ class Command(NamedTuple):
 
 
 def argument(value: str) -> str:
-    """Returns users' text as the last word of a command, behind ``--`` if it would be read as an option."""
+    """Shell-quotes a user's value for use as a command's last argument. Puts ``--`` before it if it would be read as an
+    option."""
     return ("-- " if value.startswith("-") else "") + shlex.quote(value)
 
 
@@ -68,7 +73,8 @@ def rewritten(text: str, change: Callable[[Command], Command]) -> str:
 
 
 def what_and_fix(text: str) -> tuple[str, str]:
-    """Splits an error at its first semicolon, into what is wrong and what to do. The second may be empty."""
+    """Splits an error message at its first unquoted semicolon, into what is wrong and what to do. The second part may be
+    empty."""
     mark = next((piece for piece in _PIECE.finditer(text) if piece["mark"] == "; "), None)
     return (text, "") if mark is None else (text[: mark.start()], text[mark.end() :])
 

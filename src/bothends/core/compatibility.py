@@ -21,25 +21,28 @@ _TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", type(
 
 
 class Compat(enum.StrEnum):
+    """Which direction of a schema change must stay readable: backward, forward or both."""
+
     BACKWARD = "backward"
     FORWARD = "forward"
     FULL = "full"
 
 
 def breaks(old: Schema, new: Schema, compat: Compat, version: int) -> list[str]:
-    """Returns one phrase for each break, none if the change is compatible."""
-    found: list[str] = []
+    """Returns a phrase for each breaking change from the ``old`` schema to the ``new``, or an empty list if they are
+    compatible."""
+    phrases: list[str] = []
     if compat is not Compat.BACKWARD:
-        found += _Reading(version, forward=True).value(new, old, "")
+        phrases += _Reading(version, forward=True).value(new, old, "")
     if compat is not Compat.FORWARD:
-        found += _Reading(version, forward=False).value(old, new, "")
-    return list(dict.fromkeys(found))
+        phrases += _Reading(version, forward=False).value(old, new, "")
+    return list(dict.fromkeys(phrases))
 
 
 def alternatives(schema: Schema) -> list[Schema]:
-    """Returns the members of a union, or the schema itself."""
+    """Returns the members of a JSON Schema union (``anyOf`` or ``oneOf``), or only the schema itself if it is no union."""
     members = schema.get("anyOf") or schema.get("oneOf")
-    return [one for member in members for one in alternatives(member)] if members else [schema]
+    return [alternative for member in members for alternative in alternatives(member)] if members else [schema]
 
 
 def _kind(schema: Schema) -> str:
@@ -50,7 +53,8 @@ def _kind(schema: Schema) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """Finds what a writer may send and a reader cannot read. With ``forward`` the writer has the new schema."""
+    """Compares a writer's schema with a reader's, to find what the writer may send and the reader cannot read. With
+    ``forward``, the writer has the new schema."""
 
     version: int
     forward: bool
@@ -58,11 +62,15 @@ class _Reading:
     def value(self, writer: Schema, reader: Schema, path: str) -> Iterator[str]:
         for sent in alternatives(writer):
             fitting = {_kind(sent), "any", _kind(sent).replace("integer", "number")}
-            tries = [list(self._same_kind(sent, one, path)) for one in alternatives(reader) if _kind(one) in fitting]
+            tries = [
+                list(self._same_kind(sent, accepted, path)) for accepted in alternatives(reader) if _kind(accepted) in fitting
+            ]
             if tries:
                 yield from min(tries, key=len)
             else:
-                yield self._changed(f"`{path}`", *(" or ".join(map(_kind, alternatives(one))) for one in (writer, reader)))
+                yield self._changed(
+                    f"`{path}`", *(" or ".join(map(_kind, alternatives(schema))) for schema in (writer, reader))
+                )
 
     def _changed(self, what: str, written: object, read: object) -> str:
         old, new = (read, written) if self.forward else (written, read)
@@ -72,20 +80,20 @@ class _Reading:
         if "enum" in reader and "enum" not in writer:
             yield self._changed(f"`{path}`", f"any {_kind(writer)}", "a list of values")
         elif "enum" in reader:
-            for value in (json.dumps(one) for one in writer["enum"] if one not in reader["enum"]):
+            for value in (json.dumps(member) for member in writer["enum"] if member not in reader["enum"]):
                 yield (
                     f"added the value {value} to `{path}`, which version {self.version} consumers reject"
                     if self.forward
                     else f"removed the value {value} from `{path}`, which version {self.version} messages may have"
                 )
-        for word in sorted(reader.keys() - _COMPARED):
-            if word not in writer or not _within(word, writer[word], reader[word]):
-                what = f"the {word} of `{path}`" if path else f"the {word}"
-                yield self._changed(what, writer.get(word, "none"), reader[word])
-        for word in ("items", "additionalProperties"):
-            if isinstance(reader.get(word), dict):
-                sent = writer.get(word)
-                yield from self.value(sent if isinstance(sent, dict) else {}, reader[word], f"{path}[]")
+        for keyword in sorted(reader.keys() - _COMPARED):
+            if keyword not in writer or not _within(keyword, writer[keyword], reader[keyword]):
+                what = f"the {keyword} of `{path}`" if path else f"the {keyword}"
+                yield self._changed(what, writer.get(keyword, "none"), reader[keyword])
+        for keyword in ("items", "additionalProperties"):
+            if isinstance(reader.get(keyword), dict):
+                sent = writer.get(keyword)
+                yield from self.value(sent if isinstance(sent, dict) else {}, reader[keyword], f"{path}[]")
         yield from self._fields(writer, reader, f"{path}." if path else "")
 
     def _fields(self, writer: Schema, reader: Schema, prefix: str) -> Iterator[str]:
@@ -112,9 +120,10 @@ class _Reading:
                 )
 
 
-def _within(word: str, written: Any, read: Any) -> bool:
+def _within(keyword: str, written: Any, read: Any) -> bool:
     """Returns whether the writer's constraint is at least as narrow as the reader's."""
-    if word == "numbers":  # of a Protobuf enum, which may gain and lose values, but not move them or reuse a number
+    # A Protobuf enum may gain and lose values, but must not renumber a value or reuse a number.
+    if keyword == "numbers":
         return all(read.get(name) == number for name, number in written.items() if name in read or number in read.values())
-    bound = word.removeprefix("exclusive").lower()[:3]
+    bound = keyword.removeprefix("exclusive").lower()[:3]
     return bool(written >= read if bound == "min" else written <= read if bound == "max" else written == read)

@@ -49,17 +49,21 @@ STARVED_S = 1.0
 IDLE_S = 30.0
 """Seconds after which an idle connection is closed, unless it is the last of its kind."""
 _HELD_S, _SWAP_S = 0.25, 0.375
-"""Seconds by which a consumer's turn is put off: for each connection that it holds, and if one would have to be opened for it
-while one of another kind is idle. So the kinds do not take turns at closing each other's connections."""
+"""Seconds by which a consumer's turn is delayed: ``_HELD_S`` for each connection that it holds, and ``_SWAP_S`` if a connection
+would have to be opened for it while one of another kind is idle. The second delay stops the kinds from closing each other's
+connections in turn."""
 _BEGUN_S = 1.0
-"""Seconds by which begun work goes before new work, if its consumer holds no connection. Begun work has a thread, so a wave of
-messages for many consumers would else start a thread for each."""
+"""Seconds of head start that work already begun gets over new work, if its consumer holds no connection. Begun work occupies a
+thread, so without this a wave of messages for many consumers would start a thread for each consumer."""
 _REFUSED_AGAIN = Backoff(1.0, 60.0)
 
 
 class Budget(NamedTuple):
-    """Limits the loans. ``shared`` are given at once, up to ``with_extras`` to consumers that would starve, and ``most``
-    together with those of ``Need.OWN``."""
+    """Limits how many database connections are lent to handlers at once.
+
+    ``shared`` is the usual limit. Consumers that would otherwise starve get extra connections, up to a total of
+    ``with_extras``. ``most`` limits all loans, including those with ``ConnectionLoanPurpose.OWN``.
+    """
 
     shared: int
     with_extras: float
@@ -67,9 +71,12 @@ class Budget(NamedTuple):
 
 
 def budget(setting: int | None, limit: float, each: int = 1) -> Budget:
-    """Returns the budget for the setting ``connections``. Without one, it leaves room below ``limit``, the connections that
-    the role may have: half of them, unless ``concurrency`` asks for more. If a loan can take ``each`` connections,
-    as many are left as there are loans."""
+    """Returns the connection budget for ``setting``, the value of the setting ``connections``.
+
+    Without a setting, the budget stays below ``limit``, the database role's connection limit: handlers use at most half of it,
+    unless ``concurrency`` asks for more. If a loan can take ``each`` connections, as many connections are left free as there
+    are loans.
+    """
     if setting is not None:
         return Budget(setting, setting, setting)
     most = max(1, limit - OTHER_CONNECTIONS)
@@ -78,10 +85,10 @@ def budget(setting: int | None, limit: float, each: int = 1) -> Budget:
 
 
 class Need(enum.IntEnum):
-    """Says what a loan is for. A consumer's loans are given in this order."""
+    """What a borrowed database connection is needed for. A consumer's requests are granted in this order."""
 
     OWN = 0
-    """A transaction of a consumer whose ``concurrency`` was given. It does not count among the shared loans."""
+    """A transaction of a consumer with an explicit ``concurrency``. It does not count among the shared loans."""
     FINISH = 1
     """Work whose handler has begun."""
     BEGIN = 2
@@ -95,7 +102,8 @@ class State(enum.Enum):
 
 @dataclass(eq=False, slots=True)
 class Loan(Generic[L]):
-    """Only ``Lending`` changes this."""
+    """One request for a database connection, from the wait until the connection is returned. Only ``ConnectionAllocator``
+    changes it."""
 
     consumer: Hashable
     kind: Hashable
@@ -103,17 +111,17 @@ class Loan(Generic[L]):
     asked_s: float
     state: State = State.WAITING
     connection: L | None = None
-    """None if the borrower must open one."""
+    """The lent connection, or None if the borrower must open one."""
     idle_s: float = 0.0
     """For how long the connection was idle before this loan."""
 
 
 @dataclass(eq=False, slots=True)
 class _Account(Generic[L]):
-    """The loans of one consumer that has any."""
+    """One consumer's waiting connection requests, and how many connections it holds. Exists only while it has either."""
 
     waiting: tuple[deque[Loan[L]], ...] = field(default_factory=lambda: (deque(), deque(), deque()))
-    """By ``Need``."""
+    """One queue for each ``ConnectionLoanPurpose``."""
     holds: int = 0
     served_s: float = -math.inf
 
@@ -125,8 +133,11 @@ class _Idle(NamedTuple, Generic[L]):
 
 
 class Lending(Generic[L]):
-    """After each call the caller must wake the borrowers of ``granted``, close ``closing``, and empty both. Times are seconds
-    of one monotonic clock."""
+    """Shares a process's database connections fairly among its consumers, within a budget.
+
+    After each call, the caller must wake the borrowers in ``granted``, close the connections in ``closing``, and empty both
+    lists. Times are seconds of one monotonic clock.
+    """
 
     def __init__(self, limits: Budget) -> None:
         self.budget = limits
@@ -136,13 +147,13 @@ class Lending(Generic[L]):
         self._waiting = 0
         self._lent: set[Loan[L]] = set()
         self._shared = 0
-        """How many of ``_lent`` are shared ones."""
+        """How many loans in ``_lent`` count against the shared budget."""
         self._idle: list[_Idle[L]] = []
-        """The oldest comes first."""
+        """The idle connections, longest idle first."""
         self._moved_s = -math.inf
         """When a shared loan last began or ended."""
         self.ceiling = math.inf
-        """Most connections since the server has refused one, until ``_ceiling_until_s``."""
+        """A temporary limit on connections. It is set when the server refuses one, and lasts until ``_ceiling_until_s``."""
         self._ceiling_until_s = 0.0
         self._refusals = 0
 
@@ -151,70 +162,87 @@ class Lending(Generic[L]):
         return len(self._lent) + len(self._idle)
 
     def connections(self) -> list[L]:
-        return [one.connection for one in self._idle] + [loan.connection for loan in self._lent if loan.connection is not None]
+        return [idle.connection for idle in self._idle] + [
+            loan.connection for loan in self._lent if loan.connection is not None
+        ]
 
     def longest_wait_s(self, consumer: Hashable, now_s: float) -> float | None:
-        """Returns for how long the consumer's oldest request has waited, or None if none does."""
+        """Returns how long the consumer's oldest connection request has waited, or None if no request is waiting."""
         queues = () if (account := self._accounts.get(consumer)) is None else account.waiting
         return max((now_s - loans[0].asked_s for loans in queues if loans), default=None)
 
     # Borrowers
 
     def ask(self, consumer: Hashable, kind: Hashable, need: Need, now_s: float) -> Loan[L]:
+        """Queues a request for a connection and returns its loan, which is granted at once if the budget allows."""
         loan = Loan[L](consumer, kind, need, now_s)
         self._queue(loan).append(loan)
         self._grant(now_s)
         return loan
 
     def opened(self, loan: Loan[L], connection: L, now_s: float) -> None:
-        """Notes the connection that the borrower has opened."""
+        """Records the connection that the borrower has opened for ``loan``."""
         loan.connection = connection
+        # The ceiling was lifted, and a whole further backoff pause has passed without a refusal. Only now restart the backoff.
+        # If any successful connect reset it, a server that stays at its limit would be tried again every second.
         if math.isinf(self.ceiling) and now_s > self._ceiling_until_s + _REFUSED_AGAIN.after(self._refusals):
             self._refusals = 0
         self._grant(now_s)
 
     def refused(self, loan: Loan[L], now_s: float) -> bool:
-        """Notes that the borrower could not open a connection. Returns True if the loan waits again, because others are open.
-        One of them is then given up for a while, so that other clients can connect. If none is, that is an outage."""
+        """Records that the borrower could not open a connection, and returns whether the loan was queued again.
+
+        If other connections are open, the loan waits for one of them, and the process gives up one connection for a while so
+        that other clients can connect. If none is open, the failure is an outage and the loan ends.
+        """
         count = len(self.connections())
         if loan.state is not State.LENT or not count:
             self.write_off(loan, now_s)
             return False
+        # Several borrowers can be refused at the same moment. Only the first refusal lengthens the pause; otherwise a single
+        # burst would count as many failures in a row.
         if math.isinf(self.ceiling):
             self._refusals += 1
             self._ceiling_until_s = now_s + _REFUSED_AGAIN.after(self._refusals)
         self.ceiling = min(self.ceiling, max(1, count - 1))
         self._end(loan, now_s)
         loan.state = State.WAITING
+        # The loan has already had its turn, so it goes to the front. At the back, newer requests would overtake it.
         self._queue(loan).appendleft(loan)
         self._grant(now_s)
         return True
 
     def give_back(self, loan: Loan[L], now_s: float) -> None:
-        """Ends a loan, or its wait. Its connection must be as it was lent. May be repeated."""
+        """Ends a loan and keeps its connection for reuse, or cancels the request if it still waits. The connection must be in
+        the state in which it was lent. Calling this twice is harmless."""
         if loan.state is State.LENT and loan.connection is not None:
             self._idle.append(_Idle(loan.connection, loan.kind, now_s))
         self.write_off(loan, now_s)
 
     def write_off(self, loan: Loan[L], now_s: float) -> None:
-        """Ends a loan, or its wait. Its connection is never lent again, and its borrower closes it. May be repeated."""
+        """Ends a loan without reusing its connection, or cancels the request if it still waits. The borrower must close the
+        connection. Calling this twice is harmless."""
         if loan.state is not State.OVER:
             self._end(loan, now_s)
-            if not self:  # it was an outage, or the limit is not reached any longer
+            # No connection is left. Either the refusals were an outage, or the server's limit is no longer reached. Keeping the
+            # ceiling would needlessly limit the process when it connects again.
+            if not self:
                 self.ceiling = math.inf
                 self._refusals = 0
             self._grant(now_s)
 
-    # The host
+    # Called by the host
 
     def tick(self, now_s: float) -> None:
-        """Closes connections that have been idle for long, and gives extra ones. Must be called about once a second."""
+        """Closes connections that have been idle for ``IDLE_S``, and grants extra connections to starved consumers. Must be
+        called about once a second."""
         if now_s >= self._ceiling_until_s:
             self.ceiling = math.inf
         self._grant(now_s)
-        last = {one.kind: one for one in self._idle}
-        for one in [one for one in self._idle if now_s - one.since_s >= IDLE_S and last[one.kind] is not one]:
-            self._close(one)
+        # The newest idle connection of each kind stays open, so the first message after a quiet period need not connect.
+        newest_of_kind = {idle.kind: idle for idle in self._idle}
+        for idle in [idle for idle in self._idle if now_s - idle.since_s >= IDLE_S and newest_of_kind[idle.kind] is not idle]:
+            self._close(idle)
 
     def close_idle(self) -> None:
         while self._idle:
@@ -252,35 +280,46 @@ class Lending(Generic[L]):
             self._lend(best[1], most, now_s)
         while self._idle and len(self) > most:
             if len(self) <= self.budget.most and len(self.connections()) <= self.ceiling:
-                break  # those that are being opened may be refused too, and then none would be left
+                # The excess consists only of connections that are still being opened. If an idle connection were closed now and
+                # the server then refused those too, no connection would be left.
+                break
             self._close(self._idle[0])
 
     def _candidates(self, now_s: float) -> Iterator[tuple[float, Loan[L]]]:
-        """Yields each consumer's next loan, if the budget allows it, with the time of its turn."""
-        idle_kinds = {one.kind for one in self._idle}
+        """Yields each consumer's next waiting loan, if the budget allows it, with the time of its turn. The earliest turn is
+        granted first."""
+        idle_kinds = {idle.kind for idle in self._idle}
         for account in self._accounts.values():
             own, finishing, beginning = account.waiting
             if not (loans := own or finishing or beginning):
                 continue
             loan = loans[0]
             if loan.need is not Need.OWN and self._shared >= self.budget.shared:
-                # An idle one of another kind can be replaced. Its loans must not count, or they would keep this one waiting.
+                # The shared budget is used up, so only a consumer that holds nothing can get an extra connection. It counts as
+                # starved when no shared loan has begun or ended for STARVED_S. But if a connection of another kind is idle, it
+                # could be replaced, so only this request's own wait counts. Otherwise short loans of that other kind would keep
+                # resetting the clock, and this request would never be served.
                 is_starved = now_s - (loan.asked_s if idle_kinds else max(self._moved_s, loan.asked_s)) >= STARVED_S
                 if account.holds or self._shared >= self.budget.with_extras or not (is_starved or loan.kind in idle_kinds):
                     continue
-            swaps = bool(idle_kinds) and loan.kind not in idle_kinds
+            needs_swap = bool(idle_kinds) and loan.kind not in idle_kinds
             delay_s = account.holds * _HELD_S or (-_BEGUN_S if loan.need is Need.FINISH else 0.0)
-            yield max(loan.asked_s, account.served_s) + delay_s + swaps * _SWAP_S, loan
+            swap_delay_s = _SWAP_S if needs_swap else 0.0
+            # A turn counts from the consumer's last grant at the earliest. Otherwise a consumer that queued many requests at
+            # once could have all of them served before another consumer's first.
+            yield max(loan.asked_s, account.served_s) + delay_s + swap_delay_s, loan
 
     def _lend(self, loan: Loan[L], most: float, now_s: float) -> None:
         account = self._accounts[loan.consumer]
         account.waiting[loan.need].popleft()
         self._waiting -= 1
-        if (idle := next((one for one in reversed(self._idle) if one.kind == loan.kind), None)) is not None:
-            self._forget(idle)  # the newest, so that the others can grow old
+        if (idle := next((candidate for candidate in reversed(self._idle) if candidate.kind == loan.kind), None)) is not None:
+            # Reuse the most recently returned connection. If they took turns, none would stay idle long enough to be closed.
+            self._forget(idle)
             loan.connection = idle.connection
             loan.idle_s = now_s - idle.since_s
         elif self._idle and len(self) >= min(most, self.budget.shared + len(self._lent) - self._shared):
+            # Only other kinds are idle, and the borrower's new connection would exceed the budget, so close the oldest.
             self._close(self._idle[0])
         loan.state = State.LENT
         self._lent.add(loan)
@@ -292,7 +331,7 @@ class Lending(Generic[L]):
         self.granted.append(loan)
 
     def _forget(self, idle: _Idle[L]) -> None:
-        self._idle = [one for one in self._idle if one is not idle]
+        self._idle = [other for other in self._idle if other is not idle]
 
     def _close(self, idle: _Idle[L]) -> None:
         self._forget(idle)

@@ -52,9 +52,9 @@ SHARED_CONSUMER_REMEDY = (
 
 REASON_MAX = 100
 HISTORY_MAX = 10
-"""Failed runs that are kept in full: the first one and the latest."""
+"""How many failed runs a message's history keeps in full: the first run and the most recent ones."""
 _MEMBERS_MAX = 1_000
-"""Most errors of a group, with those of groups in it, among which the decisive one is looked for."""
+"""The most errors of an exception group, including nested groups, that are searched for the one that decides the outcome."""
 
 
 class OutcomeUnknown(Permanent):
@@ -69,8 +69,8 @@ class HandlerTimeout(Exception):
 
 
 class HandlerStuck(HandlerTimeout):
-    """A run without a transaction has timed out, and goes on. Its retry must wait for at least ``delay_s``; with None there
-    must be no retry."""
+    """A handler that runs without a transaction has timed out, and is still running. Its retry must wait at least ``delay_s``
+    seconds. If ``delay_s`` is None, there must be no retry."""
 
     def __init__(self, message: str, delay_s: float | None) -> None:
         super().__init__(message)
@@ -83,6 +83,8 @@ class SwallowedError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Failure:
+    """The decision about a failed handler run, retry or dead letter, with the details that are stored about the failure."""
+
     fate: Literal["retry", "dead"]
     reason: str
     """A code for grouping: ``permanent``, ``handler_error``, ``handler_timeout``, or the handler's own."""
@@ -96,7 +98,7 @@ class Failure:
     hold: bool
     """Whether the key stays held behind a dead message."""
     is_excused: bool = False
-    """Whether it has cost no attempt, because another system is unavailable."""
+    """Whether the failure did not use a retry, because another system is unavailable."""
 
 
 def judge(
@@ -111,8 +113,11 @@ def judge(
     hide: Callable[[str], str] = str,
     about: Mapping[str, str] | None = None,
 ) -> Failure:
-    """Decides what follows from ``error``. ``attempts`` is the number of failed runs before this one, ``at`` the time
-    (RFC 3339). ``hide`` redacts texts. With ``about``, the history keeps that and the error's ``class``."""
+    """Decides whether a message whose handler raised ``error`` is retried or becomes a dead letter.
+
+    ``attempts`` is the number of failed runs before this one, and ``at`` is the time (RFC 3339). ``hide`` redacts texts. If
+    ``about`` is given, the new history entry also stores its fields and the error's ``class``.
+    """
     failures = attempts + 1
     decisive = _decisive(error)
     reason, certain = _classify(retry, decisive)
@@ -138,7 +143,8 @@ def judge(
 
 
 def judge_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[]", at: str = "") -> Failure | None:
-    """Does the same after ``crashes`` deaths of a process that ran this message alone. Returns None if it may run again."""
+    """Decides whether a message becomes a dead letter after the process has died ``crashes`` times while running only this
+    message. Returns None if the message may run again."""
     if retry.crashes is None or crashes < retry.crashes:
         return None
     text = f"the process died {crashes} times while it ran this message alone"
@@ -156,27 +162,32 @@ def judge_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[]
 
 
 def members_of(error: BaseException) -> list[BaseException]:
-    """Returns ``error``, and if it is a group, as ``asyncio.TaskGroup`` raises them, the errors in it."""
-    found = [error]
-    for one in found:
-        if isinstance(one, BaseExceptionGroup):
-            found += one.exceptions[: _MEMBERS_MAX - len(found)]
-    return found
+    """Returns ``error`` and, if it is an exception group such as ``asyncio.TaskGroup`` raises, the errors nested in it."""
+    errors = [error]
+    for member in errors:
+        if isinstance(member, BaseExceptionGroup):
+            errors += member.exceptions[: _MEMBERS_MAX - len(errors)]
+    return errors
 
 
 def _decisive(error: BaseException) -> BaseException:
-    """Returns the error that decides what follows: of a group, the most specific one."""
-    found = members_of(error)
-    kinds = (OutcomeUnknown, Permanent, Unavailable, RetryAfter, Transient)
-    return next((one for kind in kinds for one in found if isinstance(one, kind)), found[-1] if len(found) == 2 else error)
+    """Returns the error that decides between retry and dead letter: for an exception group its most specific member, and
+    otherwise ``error`` itself."""
+    members = members_of(error)
+    priority = (OutcomeUnknown, Permanent, Unavailable, RetryAfter, Transient)
+    return next(
+        (member for error_class in priority for member in members if isinstance(member, error_class)),
+        members[-1] if len(members) == 2 else error,
+    )
 
 
 def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
-    """Returns the reason, and whether a retry cannot help."""
+    """Returns the reason code for a handler's error, and whether the error is permanent, so that a retry cannot help."""
     if isinstance(error, Permanent | Undecodable):
-        given = attribute_of(error, "reason")  # a subclass may not have called ``__init__``
-        reason = plain(text_of(given or "permanent")[:REASON_MAX])[:REASON_MAX]
-        # Dead letters with these two reasons hold no key, and a conflict can never be redriven.
+        stated_reason = attribute_of(error, "reason")  # a subclass may not have called ``__init__``
+        reason = plain(text_of(stated_reason or "permanent")[:REASON_MAX])[:REASON_MAX]
+        # Dead letters with the reason "conflict" or "skipped" hold no key, and a conflict can never be redriven. A handler that
+        # gives one of these reasons gets a prefix, so that its dead letter is not treated that way.
         return f"handler_{reason}" if reason in ("conflict", "skipped") else reason, True
     if isinstance(error, HandlerEndedTransaction):
         return "transaction_ended", True
@@ -192,7 +203,8 @@ def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
 
 
 def bounded_delay_s(seconds: object) -> float:
-    """Returns the delay that a handler has asked for, within the limits; 0 for what is no number."""
+    """Returns the retry delay that a handler asked for, clamped to 0 to ``DELAY_MAX_S`` seconds. Returns 0 if it is not a
+    number."""
     try:
         value = float(seconds)  # type: ignore[arg-type]
     except (TypeError, ValueError, OverflowError):
@@ -206,8 +218,8 @@ def fingerprint(error: BaseException, reason: str) -> str:
     change with releases and messages."""
     frames = [frame for frame, _ in islice(traceback.walk_tb(error.__traceback__), 10_000)]
     functions = [f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}" for frame in frames]
-    own = [function for function in functions if not function.startswith("bothends.")]
-    distinct = list(dict.fromkeys(own))[-5:]  # a recursion's depth does not matter
+    user_functions = [function for function in functions if not function.startswith("bothends.")]
+    distinct = list(dict.fromkeys(user_functions))[-5:]  # a recursion's depth does not matter
     return _digest([reason, class_path(error), *distinct])
 
 
@@ -216,7 +228,7 @@ def class_path(error: BaseException) -> str:
 
 
 def fingerprint_of_reason(reason: str, detail: str = "") -> str:
-    """Returns the fingerprint of a failure that is no exception of a handler."""
+    """Returns the fingerprint that groups failures which were not caused by a handler's exception."""
     return _digest([reason, detail])
 
 
@@ -225,7 +237,8 @@ def _digest(parts: Sequence[str]) -> str:
 
 
 def history_with(history: str, *, at: str, attempt: int, error: str, trace: str, about: Mapping[str, str] | None = None) -> str:
-    """Returns ``history`` with one more entry. Keeps the first and the latest ones, ``HISTORY_MAX`` in all."""
+    """Returns a message's failure history (JSON) with one more entry. Keeps the first entry and the most recent ones,
+    ``HISTORY_MAX`` in all."""
     try:
         entries: list[dict[str, Any]] = json.loads(history)
     except ValueError:

@@ -23,27 +23,28 @@ HASH_OF_NONE = bytes(32)
 """The hash of a message without a body (a tombstone). No body is known to have it."""
 
 _DEPTH_MAX = 200
-"""JSON with more nesting is hashed unchanged, so that the hash does not depend on the stack that is left."""
+"""JSON that is nested deeper than this is hashed unchanged, so that the hash does not depend on how much stack is left."""
 
 
 def content_hash(body: bytes | None) -> bytes:
-    """Returns 32 bytes that are equal for equal content. Headers are not part of it."""
+    """Returns the 32-byte hash of a message body, which is the same for bodies with equal content. Headers are not part of
+    it."""
     if body is None:
         return HASH_OF_NONE
     return sha256(canonical(body)).digest()
 
 
 def canonical(body: bytes) -> bytes:
-    """Returns the canonical form of ``body``, or ``body`` itself if it has none."""
+    """Returns ``body`` as canonical JSON (sorted names, no white space), or unchanged if it has no canonical form."""
     if len(body) > _DEPTH_MAX and body.count(b"[") + body.count(b"{") > _DEPTH_MAX and _depth(body) > _DEPTH_MAX:
         return body
     try:
         fast = _encode(_decode(body))
     except (msgspec.DecodeError, UnicodeError):
-        return _slowly(body)
+        return _canonical_slow_path(body)
     # Re-encoding never lengthens valid JSON. So equal length proves that nothing was lost: no name stood twice, and
     # there was no white space, longer escape or "-0" either. Any other body takes the slow, exact way.
-    return fast if len(fast) == len(body) else _slowly(body)
+    return fast if len(fast) == len(body) else _canonical_slow_path(body)
 
 
 def _raw_number(token: str) -> msgspec.Raw:
@@ -51,10 +52,10 @@ def _raw_number(token: str) -> msgspec.Raw:
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) != len(pairs):
+    members = dict(pairs)
+    if len(members) != len(pairs):
         raise ValueError("a name stands twice")
-    return found
+    return members
 
 
 def _no_constant(token: str) -> Any:
@@ -71,14 +72,16 @@ _exact = json.JSONDecoder(
 )
 
 
-def _slowly(body: bytes) -> bytes:
+def _canonical_slow_path(body: bytes) -> bytes:
     try:
         value = _exact.decode(body.decode())
     except ValueError:
         return body
     try:
         return _encode(value)
-    except UnicodeEncodeError:  # an escaped lone surrogate, for which UTF-8 has no bytes; NaN, which no JSON has, marks numbers
+    except UnicodeEncodeError:
+        # The body has an escaped lone surrogate, which UTF-8 cannot encode. In this fallback, each number is written as a pair
+        # that begins with NaN. Valid JSON has no NaN, so the pair cannot be confused with real content.
         return json.dumps(value, sort_keys=True, default=lambda number: [math.nan, bytes(number).decode()]).encode()
 
 

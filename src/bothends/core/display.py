@@ -57,8 +57,9 @@ def shown(key: bytes | memoryview | None) -> str | None:
 
 
 def as_text(value: bytes, *, is_cut: bool = False) -> str | None:
-    """Returns a body or a header as text, or None if it is not UTF-8 or has control characters that no text has. A cut may
-    have split the last character. The result still needs escaping for a terminal or a page."""
+    """Decodes a body or header for display. Returns None if it is not UTF-8, or has control characters that suggest binary
+    data. With ``is_cut``, the value was truncated, so an incomplete last character is accepted. The result still needs escaping
+    for a terminal or a web page."""
     try:
         text = getincrementaldecoder("utf-8")().decode(value, final=not is_cut)
     except UnicodeDecodeError:
@@ -67,7 +68,7 @@ def as_text(value: bytes, *, is_cut: bool = False) -> str | None:
 
 
 def parse(text: str) -> bytes:
-    """Returns the bytes of a key as typed. Raises ConfigError for invalid base64."""
+    """Converts a key that a user typed, as text or as ``base64:...``, to bytes. Raises ConfigError for invalid base64."""
     if not text.startswith(_PREFIX):
         return text.encode("utf-8", "surrogateescape")  # the bytes that the shell passed
     try:
@@ -77,21 +78,22 @@ def parse(text: str) -> bytes:
 
 
 def users_line(traceback: str) -> str | None:
-    """Returns the last line of the user's own code in the traceback."""
-    own = [line for line in traceback.splitlines() if FRAME.match(line) and not LIBRARY.match(line)]
-    found = re.match(r'  File "(.*)", line (\d+), in (.*)', own[-1]) if own else None
-    return f"{found[1].rpartition('/')[2]}:{found[2]}, in {found[3]}" if found else None
+    """Returns the location of the last frame of the user's own code in a traceback, as ``file:line, in function``, or None."""
+    user_frames = [line for line in traceback.splitlines() if FRAME.match(line) and not LIBRARY.match(line)]
+    match = re.match(r'  File "(.*)", line (\d+), in (.*)', user_frames[-1]) if user_frames else None
+    return f"{match[1].rpartition('/')[2]}:{match[2]}, in {match[3]}" if match else None
 
 
 def indented(body: bytes) -> str | None:
-    """Returns JSON with a line for each value. None if it is not JSON, or so deep that the indentation would be most of it."""
+    """Pretty-prints a JSON body with one value on each line. Returns None if the body is not JSON, or is nested so deeply that
+    the result would be mostly indentation."""
     depth = 0
-    room = max(_INDENTATION_MAX, 4 * len(body))
+    indentation_left = max(_INDENTATION_MAX, 4 * len(body))
     for token in _STRUCTURE.finditer(body):
         if not token[0].startswith(b'"'):
             depth += (token[0] in b"[{") - (token[0] in b"]}")
-            room -= 2 * depth
-            if room < 0:
+            indentation_left -= 2 * depth
+            if indentation_left < 0:
                 return None
     try:
         return msgspec.json.format(body.removeprefix(BOM_UTF8), indent=2).decode()
@@ -104,5 +106,5 @@ def rounded(value: float) -> float: ...
 @overload
 def rounded(value: None) -> None: ...
 def rounded(value: float | None) -> float | None:
-    """Rounds a rate or duration for the status: to three decimals, and from 10 on to one."""
+    """Rounds a rate or duration for the status output: to three decimals below 10, and otherwise to one decimal."""
     return None if value is None else round(value, 3 if value < 10 else 1)

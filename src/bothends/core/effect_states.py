@@ -25,7 +25,7 @@ _READS_PER_S = 100
 
 
 class EffectState(enum.Enum):
-    """The values of ``effects.state``."""
+    """The state of an outside call made with ``ctx.once``, as stored in ``effects.state``."""
 
     IN_PROGRESS = "in_progress"
     COMPLETED = "completed"
@@ -35,6 +35,8 @@ class EffectState(enum.Enum):
 
 
 class EffectMove(enum.Enum):
+    """What ``ctx.once`` does next about an outside call."""
+
     CALL = "call"
     RETURN = "return"
     WAIT = "wait"
@@ -46,7 +48,8 @@ _OPEN = {"hold": EffectMove.HOLD, "repeat": EffectMove.CALL, "find_out": EffectM
 
 
 def next_move(state: EffectState, *, leased: bool, if_unknown: IfUnknown) -> EffectMove:
-    """Returns the next move. ``leased`` says that another live worker is in the middle of the call."""
+    """Returns what ``ctx.once`` does next for an outside call in this stored state. ``leased`` says that another live worker is
+    in the middle of the call."""
     if state is EffectState.COMPLETED:
         return EffectMove.RETURN
     if state in (EffectState.REFUSED, EffectState.NOT_SENT):
@@ -57,6 +60,9 @@ def next_move(state: EffectState, *, leased: bool, if_unknown: IfUnknown) -> Eff
 
 
 def pause_s(waiting: int, left_s: float) -> float:
-    """Returns the seconds after a WAIT at which the state is read again. The ``waiting`` calls of a consumer share a hundred
-    reads a second, but each reads when its lease, which has ``left_s``, can have ended."""
+    """Returns how many seconds a waiting ``ctx.once`` call sleeps before it reads the call's state again.
+
+    A consumer's ``waiting`` calls share a hundred reads a second. But each call reads again when the lease that it waits for
+    can have ended, which is in ``left_s`` seconds.
+    """
     return max(_PAUSE_MIN_S, min(waiting / _READS_PER_S, left_s))

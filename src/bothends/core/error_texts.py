@@ -33,9 +33,9 @@ __all__ = [
 ]
 
 ERROR_MAX = 500
-"""Characters of the one-line text of an error. Longer texts are cut in the middle, since the advice stands at the end."""
+"""The most characters in an error's one-line text. Longer texts are cut in the middle, since the advice is at the end."""
 OWN_ERROR_MAX = 2_000
-"""The same limit for errors of this package, whose advice is longer."""
+"""The most characters in the one-line text of a bothends error, whose advice is longer than that of other errors."""
 TRACEBACK_MAX = 4_000
 _FRAMES_MAX = (24, 12, 6)
 """Most frames of each error in a traceback. The next smaller number is used if the traceback is too long."""
@@ -48,7 +48,7 @@ _CONTEXT = "\nDuring handling of the above exception, another exception occurred
 
 
 class _Link(NamedTuple):
-    """One error of a traceback, with the line before it and the prefix of its lines."""
+    """One error in a traceback's chain, with the heading that is printed before it and the prefix of its lines."""
 
     error: BaseException
     heading: str
@@ -61,8 +61,8 @@ def plain(text: str) -> str:
 
 
 def text_of(value: object) -> str:
-    """Returns ``str(value)``, and never raises. A text that had to be cut is still longer than ``SEARCHED_MAX``, so it is
-    safe to redact it later, also as a part of another text."""
+    """Returns ``str(value)``, shortened if it is very long, and never raises. A shortened text is still longer than
+    ``SEARCHED_MAX``, so later redaction hides it whole, even as part of another text, and cannot miss half a secret."""
     try:
         return _cut(str.__str__(str(value)), SEARCHED_MAX + 1)  # the result of ``__str__`` may be of a subclass
     except Exception as broken:
@@ -79,17 +79,19 @@ def attribute_of(error: object, name: str, default: object = None) -> object:
 
 
 def uncut(text: str) -> str:
-    """Returns a text for storing that is redacted only when it is shown: all of it, or nothing of it."""
+    """Prepares a text for storage that is redacted only when it is shown. Returns the whole text, or a placeholder if it is too
+    long, because cutting it could leave half a secret that redaction would not recognise."""
     return plain(text) if len(text) <= SEARCHED_MAX else f"(not stored: the text has more than {SEARCHED_MAX:,} characters)"
 
 
 def quote_error(error: BaseException) -> str:
-    """Returns type and text of an error, for the text of another error that is redacted later."""
+    """Returns an error's type and text, to be quoted in the text of another error that is redacted later."""
     return _named(type(error).__name__, text_of(error))
 
 
 def describe_error(error: BaseException, hide: Callable[[str], str] = str) -> str:
-    """Describes an error in one line of limited length. It is too late to redact the result; see ``quote_error``."""
+    """Describes an error in one line of limited length, redacted by ``hide``. The line may be cut, so it cannot be redacted
+    safely afterwards; use ``quote_error`` for that."""
     line = " ".join(plain(_named(type(error).__name__, hide(text_of(error)))).split())
     return _cut(line, OWN_ERROR_MAX if isinstance(error, BothendsError) else ERROR_MAX)
 
@@ -112,18 +114,18 @@ def traceback_of(error: BaseException, hide: Callable[[str], str] = str) -> str:
 
 
 def is_small(error: BaseException) -> bool:
-    """Returns whether Python's own traceback of ``error``, which cuts no text, is quickly made. It cannot be made at all if
-    asking an error for its notes raises."""
+    """Returns whether ``error`` is small enough for Python's own traceback formatting, which cuts no text, to be quick. Returns
+    False if reading an error's notes raises, since Python cannot format that traceback at all."""
     errors = [link.error for link in _links(error, set())]
     try:
-        for one in errors:
-            hasattr(one, "__notes__")
+        for chained in errors:
+            hasattr(chained, "__notes__")
     except Exception:
         return False
     return (
         len(errors) < _ERRORS_MAX
-        and all(len(_notes(one)) < _NOTES_MAX for one in errors)
-        and sum(len(text_of(part)) for one in errors for part in (one, *_notes(one))) <= SEARCHED_MAX
+        and all(len(_notes(chained)) < _NOTES_MAX for chained in errors)
+        and sum(len(text_of(part)) for chained in errors for part in (chained, *_notes(chained))) <= SEARCHED_MAX
     )
 
 
@@ -155,17 +157,22 @@ def _notes(error: BaseException) -> list[object]:
 
 
 def _last_lines(error: BaseException, hide: Callable[[str], str]) -> str:
-    kind = type(error)
-    name = kind.__qualname__ if kind.__module__ in ("builtins", "__main__") else f"{kind.__module__}.{kind.__qualname__}"
+    error_class = type(error)
+    name = (
+        error_class.__qualname__
+        if error_class.__module__ in ("builtins", "__main__")
+        else f"{error_class.__module__}.{error_class.__qualname__}"
+    )
     text, *notes = (hide(text_of(part)) for part in (error, *_notes(error)))
     return _cut("\n".join([_named(name, text), *notes]), TRACEBACK_MAX) + "\n"
 
 
 def _stack(error: BaseException, most: int) -> str:
-    """Returns at most ``most`` frames: the first quarter, and the last ones."""
+    """Formats at most ``most`` frames of an error's stack. If there are more, a quarter is taken from the start and the rest
+    from the end."""
     frames: list[tuple[FrameType, int]] = list(traceback.walk_tb(error.__traceback__))
     kept = [(frame, line) for frame, line in frames if not frame.f_code.co_filename.startswith(_PACKAGE)] or frames
     if len(kept) > most:
         kept = kept[: most // 4] + kept[most // 4 - most :]
     lines = "".join(traceback.StackSummary.extract(iter(kept)).format())
-    return lines and f"Traceback (most recent call last):\n{lines}"
+    return f"Traceback (most recent call last):\n{lines}" if lines else ""

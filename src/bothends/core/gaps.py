@@ -15,21 +15,25 @@ _RANGE = re.compile(r"\s*([0-9]{1,18})\s*(?:-\s*([0-9]{1,18})\s*)?")
 
 
 class Gap(NamedTuple):
+    """A range of missing numbers in a series, from ``first`` to ``last`` inclusive."""
+
     first: int
     last: int
     since: float
-    """The time up to which the series was whole."""
+    """The time up to which the series was known to be complete."""
 
 
 def opened(gaps: Sequence[Gap], gap: Gap) -> list[Gap]:
-    """Adds a gap behind the others. Beyond ``GAPS_MAX`` the last one grows instead, so no missing number is forgotten."""
+    """Returns ``gaps`` with a new gap appended. At ``GAPS_MAX`` gaps, the last gap is widened instead, so that no missing
+    number is forgotten."""
     if len(gaps) < GAPS_MAX:
         return [*gaps, gap]
     return [*gaps[:-1], Gap(min(gaps[-1].first, gap.first), max(gaps[-1].last, gap.last), gaps[-1].since)]
 
 
 def filled(gaps: Sequence[Gap], number: int) -> list[Gap]:
-    """Returns the gaps without ``number``. It stays missing if that would make more than ``GAPS_MAX``."""
+    """Returns ``gaps`` after ``number`` has arrived. The number stays missing if removing it would make more than ``GAPS_MAX``
+    gaps."""
     left: list[Gap] = []
     for gap in gaps:
         parts = [gap._replace(last=number - 1), gap._replace(first=number + 1)] if gap.first <= number <= gap.last else [gap]
@@ -38,7 +42,8 @@ def filled(gaps: Sequence[Gap], number: int) -> list[Gap]:
 
 
 def text_of(ranges: Iterable[tuple[int, int]]) -> str:
-    """Writes ranges as ``5-7,9``. Beyond 20, those closest together are joined. They end at ``NUMBER_MAX``."""
+    """Formats ranges of numbers as ``5-7,9``. If there are more than 20, the closest ranges are joined. Numbers are capped at
+    ``NUMBER_MAX``."""
     joined: list[tuple[int, int]] = []
     for first, last in sorted((min(first, NUMBER_MAX), min(last, NUMBER_MAX)) for first, last in ranges):
         if joined and first <= joined[-1][1] + 1:
@@ -52,9 +57,9 @@ def text_of(ranges: Iterable[tuple[int, int]]) -> str:
 
 
 def ranges_of(text: str) -> list[tuple[int, int]]:
-    """Reads what ``text_of`` writes. Raises ValueError for anything else."""
-    found = [_RANGE.fullmatch(part) for part in text.split(",")]
-    ranges = sorted((int(one[1]), int(one[2] or one[1])) for one in found if one is not None)
-    if len(ranges) < len(found) or len(ranges) > GAPS_MAX or not all(0 < first <= last for first, last in ranges):
+    """Parses a text such as ``5-7,9`` into sorted (first, last) ranges. Raises ValueError for any other text."""
+    matches = [_RANGE.fullmatch(part) for part in text.split(",")]
+    ranges = sorted((int(match[1]), int(match[2] or match[1])) for match in matches if match is not None)
+    if len(ranges) < len(matches) or len(ranges) > GAPS_MAX or not all(0 < first <= last for first, last in ranges):
         raise ValueError(text)
     return ranges

@@ -11,7 +11,7 @@ _KEY_BYTES, _TOPIC_BYTES = 16, 8
 
 
 def key_digest(key: bytes | None, topic: str | None, *, id: str = "") -> bytes:
-    """Returns the digest of a key, followed by that of its topic if one is given. A message without a key counts under its
-    ``id``. Digests may be joined, and a search asks whether the stored value contains the wanted one."""
+    """Returns the digest of a message key, followed by the digest of its topic if one is given. For a message without a key,
+    its ``id`` is used. Digests may be concatenated, so a search asks whether the stored value contains the wanted digest."""
     digest = sha256(id.encode(errors="replace") if key is None else key).digest()[:_KEY_BYTES]
     return digest if topic is None else digest + sha256(topic.encode(errors="replace")).digest()[:_TOPIC_BYTES]

@@ -1,7 +1,8 @@
-"""Gives out the slots of limits: decides which messages run together and when, and which wait in a line.
+"""Hands out the slots of rate and concurrency limits: decides which messages run together and when, and which go to a wait
+queue.
 
-A rate is one time for each counter, that of its latest slot (the generic cell rate algorithm). A message gets a slot of all
-its limits or of none, so no limit is used up by waiting for another.
+For a rate, each counter stores only the time of its latest slot (the generic cell rate algorithm). A message gets a slot from
+all its limits or from none, so no limit is used up while the message waits for another.
 """
 
 from __future__ import annotations
@@ -16,33 +17,36 @@ from bothends.core.limits import Rate, Use
 __all__ = ["AHEAD_MAX_S", "Allotment", "Counter", "Demand", "allot"]
 
 AHEAD_MAX_S = 2.0
-"""No slot is given out earlier than this before its run."""
+"""A slot is handed out at most this many seconds before its run."""
 _JUMP_S = AHEAD_MAX_S + 1.0
 
 
 class Counter(NamedTuple):
-    """The state of one limit and value. With ``paces``, a thread waits for it; else the message is parked."""
+    """The state of one limit for one value of ``by``. With ``paces``, a thread sleeps until the next slot. Without it, a
+    message that is over the limit is parked."""
 
     rate: Rate | None
     free: float
-    """How many more may run at once."""
+    """How many more runs may be in progress at once."""
     slot_at: float
     paces: bool = False
     owed: int = 0
     """Slots that must be left for other consumers, whose turn comes first."""
     is_contested: bool = False
-    """Whether another consumer may soon ask for it."""
+    """Whether another consumer may soon ask for a slot of this counter."""
     is_shared: bool = False
-    """Whether another consumer has asked for it at all."""
+    """Whether another consumer has ever asked for a slot of this counter."""
 
     def find_next_slot(self, now_s: float) -> float:
-        """A latest slot further ahead than possible was given out before the clock was set back, and is forgotten."""
+        """Returns the time of the rate limit's next free slot. A stored slot that is impossibly far ahead was handed out before
+        the clock was set back, and is ignored."""
         if self.rate is None or self.slot_at > now_s + self.rate.burst_s + _JUMP_S:
             return now_s
         return max(now_s, self.slot_at + self.rate.spacing_s)
 
     def find_ready_time(self, now_s: float) -> float:
-        """Returns when the next run may begin; infinity while too many run, or while the next slots are owed."""
+        """Returns when the limit lets the next run begin. Returns infinity while too many runs are in progress, or while the
+        next slots are reserved for other consumers."""
         if self.free <= self.owed:
             return math.inf
         if self.rate is None:
@@ -53,7 +57,7 @@ class Counter(NamedTuple):
         return max(now_s, ready_s)
 
     def count_room(self, now_s: float, until_s: float) -> float:
-        """Returns how many runs may begin until then."""
+        """Returns how many runs the limit allows to begin between ``now_s`` and ``until_s``."""
         if self.find_ready_time(now_s) == math.inf:
             return 0
         if self.rate is None:
@@ -63,7 +67,7 @@ class Counter(NamedTuple):
 
 
 class Demand(NamedTuple):
-    """A message that is to run. Those of one ``key`` stay in order."""
+    """One message's request for a slot from each of its limits. Messages with the same ``key`` stay in order."""
 
     key: Hashable
     uses: Sequence[Use]
@@ -71,7 +75,8 @@ class Demand(NamedTuple):
 
 @dataclass(slots=True)
 class Allotment:
-    """The first ``decided`` demands run at ``start_s`` in one transaction, except for those in ``refused``."""
+    """The result of handing out limit slots to a list of messages. The first ``decided`` messages run at ``start_s`` in one
+    transaction, except for those in ``refused``."""
 
     decided: int = 0
     start_s: float | None = None
@@ -79,10 +84,10 @@ class Allotment:
     slots: dict[str, float] = field(default_factory=dict)
     """The new latest slot of each counter that was used."""
     paced_by: tuple[Use, float] | None = None
-    """What stops the next demand, and until when."""
+    """The limit that the next message must wait for, and until when."""
 
     def list_refusing(self) -> set[str]:
-        """Returns the counters that were waited for in vain, and have given no slot."""
+        """Returns the names of the limit counters that made a message wait, and gave no slot to any message."""
         pacing = [self.paced_by[0]] if self.paced_by is not None and self.start_s is None else []
         return {use.counter for use in (*self.refused.values(), *pacing)} - self.slots.keys()
 
@@ -90,58 +95,66 @@ class Allotment:
 def allot(
     demands: Sequence[Demand], counters: Mapping[str, Counter], now_s: float, *, pace_s: float, grace_s: float
 ) -> Allotment:
-    """The first run may begin up to ``pace_s`` from now for a counter that paces, and up to ``grace_s`` for any other. The
-    messages of a transaction run one after another, so together they take one slot of ``running``."""
+    """Decides which of the messages in ``demands`` get slots from their limits, and when they start together.
+
+    The first run may begin up to ``pace_s`` from now for a counter that paces, and up to ``grace_s`` for any other. The
+    messages of a transaction run one after another, so together they take one slot of ``running``.
+    """
     counters = dict(counters)
-    found = Allotment()
+    allotment = Allotment()
     waiting: dict[Hashable, Use] = {}
     for number, (key, uses) in enumerate(demands):
         ready = {use: counters[use.counter].find_ready_time(now_s) for use in uses}
         pacing = {use: at_s for use, at_s in ready.items() if counters[use.counter].paces}
         paced_s = max(pacing.values(), default=now_s)
-        latest_s = _find_latest_start(uses, counters, now_s, pace_s) if found.start_s is None else found.start_s
-        allowed_s = max(min(paced_s, latest_s), now_s + grace_s) if found.start_s is None else found.start_s
+        latest_s = _find_latest_start(uses, counters, now_s, pace_s) if allotment.start_s is None else allotment.start_s
+        allowed_s = max(min(paced_s, latest_s), now_s + grace_s) if allotment.start_s is None else allotment.start_s
         late = [use for use, at_s in ready.items() if at_s > allowed_s and use not in pacing]
         if key in waiting or late:
-            found.refused[number] = waiting[key] = waiting.get(key) or _choose_obstacle(late, counters, now_s, allowed_s)
+            allotment.refused[number] = waiting[key] = waiting.get(key) or _choose_blocking_limit(
+                late, counters, now_s, allowed_s
+            )
         elif paced_s > latest_s:
             stopping = [use for use, at_s in pacing.items() if at_s > latest_s]
-            found.paced_by = _choose_obstacle(stopping, counters, now_s, latest_s), paced_s
+            allotment.paced_by = _choose_blocking_limit(stopping, counters, now_s, latest_s), paced_s
             break
         else:
-            if found.start_s is None:
-                gathered_s = _gather([counters[use.counter] for use in pacing], now_s, len(demands) - number)
-                found.start_s = max([*ready.values(), min(gathered_s, latest_s)])
+            if allotment.start_s is None:
+                gathered_s = _find_batching_time([counters[use.counter] for use in pacing], now_s, len(demands) - number)
+                allotment.start_s = max([*ready.values(), min(gathered_s, latest_s)])
             for use in uses:
                 counter = counters[use.counter]
-                found.slots[use.counter] = max(found.start_s, counter.find_next_slot(now_s))
-                counters[use.counter] = counter._replace(slot_at=found.slots[use.counter])
-        found.decided = number + 1
-    return found
+                allotment.slots[use.counter] = max(allotment.start_s, counter.find_next_slot(now_s))
+                counters[use.counter] = counter._replace(slot_at=allotment.slots[use.counter])
+        allotment.decided = number + 1
+    return allotment
 
 
 def _find_latest_start(uses: Sequence[Use], counters: Mapping[str, Counter], now_s: float, pace_s: float) -> float:
-    """A run that begins after the next slot of a rate forfeits all slots in between, which other consumers could have used."""
+    """Returns the latest time at which a run may be planned to begin: at most ``pace_s`` from now, and not after the next slot
+    of a shared rate limit. A later start would waste the slots in between, which other consumers could have used."""
     shared = [counter for use in uses if (counter := counters[use.counter]).is_shared and counter.rate is not None]
     return min([now_s + pace_s, *(counter.find_next_slot(now_s) for counter in shared)])
 
 
-def _choose_obstacle(uses: Sequence[Use], counters: Mapping[str, Counter], now_s: float, until_s: float) -> Use:
-    """Returns the limit to wait for, of those that allow no run until then. Others will leave a slot of it, so it should be
-    the one that is ready last, and not one at which it is merely another consumer's turn."""
+def _choose_blocking_limit(uses: Sequence[Use], counters: Mapping[str, Counter], now_s: float, until_s: float) -> Use:
+    """Returns which limit a message should wait for, among those that allow no run before ``until_s``. Other consumers will
+    leave a slot of that limit free. So it should be the limit that is ready last, and not one at which it is merely another
+    consumer's turn."""
 
     def rank(use: Use) -> tuple[bool, bool, float, bool]:
         counter = counters[use.counter]
         is_full = counter.free <= 0
         slot_s = counter._replace(free=math.inf, owed=0).find_ready_time(now_s)
-        # The line of one value is better than a line that all values share.
+        # Prefer the wait queue of a single ``by`` value to a queue that all values share.
         return bool(use.digest), is_full and not counter.is_contested, max(slot_s, until_s), is_full
 
     return uses[0] if len(uses) == 1 else max(uses, key=rank)
 
 
-def _gather(counters: Sequence[Counter], now_s: float, wanted: int) -> float:
-    """Returns the time until which waiting for more slots loses none. So a high rate is served in batches."""
+def _find_batching_time(counters: Sequence[Counter], now_s: float, wanted: int) -> float:
+    """Returns until when a run can wait for more slots of its rate limits without losing any. Waiting that long lets a high
+    rate be served in batches."""
     times_s = []
     for counter in counters:
         if (rate := counter.rate) is not None:

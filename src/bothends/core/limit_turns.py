@@ -1,8 +1,8 @@
 """Decides whose turn it is among the consumers that share a limit's counter.
 
-Of the consumers that wait, the one that was served longest ago is first, and each leaves one slot for every one before it.
-A consumer *waits* from a refusal until it is served. That lapses unless it is refused again, so one that is dead, paused or
-busy, or that waits for another limit, stops the others only for a moment.
+Among the waiting consumers, the one that was served longest ago is first, and each leaves one slot for every consumer ahead of
+it. A consumer *waits* from a refusal until it is served. The wait expires unless it is refused again. So a consumer that is
+dead, paused or busy, or that waits for another limit, blocks the others only for a moment.
 """
 
 from __future__ import annotations
@@ -16,11 +16,12 @@ __all__ = ["WAIT_LAPSES_S", "Turns"]
 WAIT_LAPSES_S = 1.5
 _RENEW_S = 0.5
 _CONSUMERS_MAX = 200
-"""Beyond these, the one that has not asked for longest is forgotten. It is first when it comes again."""
+"""The most consumers that a counter remembers. The one that has not asked for longest is forgotten, and is first in turn when
+it asks again."""
 
 
 class _Turn(NamedTuple):
-    """When one consumer was last given a slot, and last refused one, in Unix seconds."""
+    """When one consumer was last given a slot of a limit, and when it was last refused one, in Unix seconds."""
 
     served_s: float = 0.0
     refused_s: float = 0.0
@@ -31,7 +32,8 @@ class _Turn(NamedTuple):
 
 
 class Turns(NamedTuple):
-    """What a counter knows of the consumers that have asked for it. ``text`` is how that is stored."""
+    """The record of when each consumer was served or refused by one limit counter, which decides whose turn is next. ``text``
+    is the stored JSON form."""
 
     text: str
     by_consumer: Mapping[int, _Turn]
@@ -41,7 +43,8 @@ class Turns(NamedTuple):
         return cls(text, {consumer: _Turn(*turn) for consumer, *turn in json.loads(text)})
 
     def find_served_s(self, consumer: int, now_s: float) -> float:
-        """A time in the future is from before the clock was set back, and is forgotten."""
+        """Returns when the consumer was last given a slot, or 0 if never. A time in the future was stored before the clock was
+        set back, and is ignored."""
         served_s = self._get(consumer).served_s
         return served_s if served_s < now_s + WAIT_LAPSES_S else 0.0
 
@@ -49,10 +52,13 @@ class Turns(NamedTuple):
         return len(self.by_consumer) - (consumer in self.by_consumer)
 
     def count_before(self, consumer: int, now_s: float) -> int:
-        """Returns for how many others the consumer must leave a slot."""
-        own = self.find_served_s(consumer, now_s), consumer
+        """Returns how many waiting consumers are ahead of ``consumer``. It must leave one slot of the limit for each of
+        them."""
+        own_rank = self.find_served_s(consumer, now_s), consumer
         return sum(
-            turn.waits and turn.was_refused_within(WAIT_LAPSES_S, now_s) and (self.find_served_s(other, now_s), other) < own
+            turn.waits
+            and turn.was_refused_within(WAIT_LAPSES_S, now_s)
+            and (self.find_served_s(other, now_s), other) < own_rank
             for other, turn in self.by_consumer.items()
         )
 
@@ -66,7 +72,8 @@ class Turns(NamedTuple):
         return self._encode(consumer, self._get(consumer)._replace(served_s=now_s, waits=False))
 
     def encode_refused(self, consumer: int, now_s: float) -> str | None:
-        """Returns None if nothing need be stored: it is known, or no other consumer uses the counter."""
+        """Returns the JSON to store after the limit has refused ``consumer`` a slot. Returns None if nothing needs storing,
+        because a recent refusal is already stored or no other consumer uses the counter."""
         turn = self._get(consumer)
         if not self.count_others(consumer) or (turn.waits and turn.was_refused_within(_RENEW_S, now_s)):
             return None
@@ -76,5 +83,5 @@ class Turns(NamedTuple):
         return self.by_consumer.get(consumer, _Turn())
 
     def _encode(self, consumer: int, turn: _Turn) -> str:
-        others = [[number, *one] for number, one in self.by_consumer.items() if number != consumer]
+        others = [[number, *other_turn] for number, other_turn in self.by_consumer.items() if number != consumer]
         return json.dumps([*others, [consumer, *turn]][-_CONSUMERS_MAX:])

@@ -34,33 +34,34 @@ By: TypeAlias = "str | Callable[..., Any]"
 LINE_PREFIX = "limit:"
 RUNNING_MAX = 10_000
 STUCK_S = 60.0
-"""Seconds, besides the handler's timeout, for which a counter may be unused although it has room and keys wait for it."""
+"""Seconds, on top of the handler's timeout, for which a counter may stay unused although it has capacity and keys wait for
+it."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _RATE = re.compile(r"([1-9][0-9]{0,8})/([1-9][0-9]{0,4})?(s|m|min|h|d)")
 _UNITS_S = {"s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400}
 _WINDOW_MAX_S = 31 * 86_400
 _LABEL = re.compile(r"[ -~]{1,64}")
 _BURST, _LATE = 0.02, 0.04
-"""Shares of a rate's window by which a run may begin before its slot, and after it. Slots are spaced wider by both, so that no
-sliding window has too many runs."""
+"""Fractions of a rate's window by which a run may begin before its slot, and after it. Slots are spaced further apart by both,
+so that no sliding window has too many runs."""
 
 
 class Rate(NamedTuple):
-    """At most ``runs`` in any ``window_s`` seconds."""
+    """A rate limit of at most ``runs`` handler runs in any ``window_s`` seconds."""
 
     runs: int
     window_s: float
 
     @classmethod
     def parse(cls, text: object) -> Rate:
-        """Raises ConfigError."""
-        found = _RATE.fullmatch(text) if isinstance(text, str) else None
-        if found is None or (window_s := int(found[2] or 1) * _UNITS_S[found[3]]) > _WINDOW_MAX_S:
+        """Parses a rate such as ``100/s`` or ``5/10s``. Raises ConfigError for anything else."""
+        match = _RATE.fullmatch(text) if isinstance(text, str) else None
+        if match is None or (window_s := int(match[2] or 1) * _UNITS_S[match[3]]) > _WINDOW_MAX_S:
             raise ConfigError(
                 f"{text!r:.60} is no rate; write a whole number for a time of up to 31 days, such as 100/s, 5/10s, 600/min, "
                 "1000/h or 50/d"
             )
-        return cls(int(found[1]), float(window_s))
+        return cls(int(match[1]), float(window_s))
 
     @property
     def spacing_s(self) -> float:
@@ -76,13 +77,13 @@ class Rate(NamedTuple):
 
 
 class Bounds(NamedTuple):
-    """The numbers of a limit, as they are written. None: no such bound."""
+    """A limit's rate and its maximum of concurrent runs, as the user wrote them. None means that the bound is not set."""
 
     rate: str | None = None
     running: int | None = None
 
     def check(self) -> None:
-        """Raises ConfigError."""
+        """Raises ConfigError unless at least one bound is set and each is valid."""
         if self.rate is None and self.running is None:
             raise ConfigError("it limits nothing; give a rate such as 100/s, a number for running, or both")
         if self.rate is not None:
@@ -91,7 +92,7 @@ class Bounds(NamedTuple):
             raise ConfigError(f"running is {self.running!r:.60}; give a whole number from 1 to {RUNNING_MAX:,}")
 
     def replaced_by(self, other: Bounds | None) -> Bounds:
-        """Returns these bounds, with those that ``other`` has in their place."""
+        """Returns a copy in which each bound that ``other`` sets overrides the bound here."""
         return self if other is None else Bounds(other.rate or self.rate, other.running or self.running)
 
     def describe(self) -> str:
@@ -144,8 +145,8 @@ def find_mistake_in_by(by: object) -> str | None:
 
 
 class Use(NamedTuple):
-    """A limit as it applies to one message. ``digest`` stands for the value of ``by``, and ``label`` is that value if operators
-    may see it."""
+    """A limit as it applies to one message. ``digest`` is the hash of the message's ``by`` value, and ``label`` is that value
+    itself if operators may see it."""
 
     limit: str
     digest: str = ""
@@ -162,7 +163,7 @@ class Use(NamedTuple):
 
     @property
     def counter(self) -> str:
-        """The name under which its runs are counted."""
+        """The name of the counter that counts the runs for this limit and ``by`` value."""
         return f"{self.limit}:{self.digest}"
 
     @property
@@ -171,20 +172,22 @@ class Use(NamedTuple):
 
 
 def limits_of(where: str, given: object) -> tuple[Limit, ...]:
-    """Returns the limits of an option ``limit``. Raises ConfigError."""
-    found = given if isinstance(given, Sequence) and not isinstance(given, str) else () if given is None else (given,)
-    if not all(isinstance(one, Limit) for one in found):
+    """Converts the value of a handler's ``limit`` option (None, a Limit or a list of them) to a tuple. Raises ConfigError for
+    anything else."""
+    limits = given if isinstance(given, Sequence) and not isinstance(given, str) else () if given is None else (given,)
+    if not all(isinstance(limit, Limit) for limit in limits):
         raise ConfigError(f"{where}: limit={given!r:.80} is no Limit, nor a list of them; write Limit('name', rate='100/s')")
-    return tuple(found)
+    return tuple(limits)
 
 
 def read_field(event: object, message: object, by: By) -> object:
-    """Returns an event's value of ``by``. A tombstone has no fields."""
+    """Returns the value that ``by``, a field name or a function, selects from an event. A field of a tombstone is None."""
     return getattr(event, by, None) if isinstance(by, str) else by(event)
 
 
 def text_of_value(value: object) -> str:
-    """Returns a text that is the same in every process, so 7 and "7" are one value. Raises TypeError."""
+    """Converts a ``by`` value to a text that is the same in every process, so 7 and "7" are one value. Raises TypeError for an
+    unsupported type."""
     if isinstance(value, enum.Enum):
         value = value.value
     if not (value is None or isinstance(value, str | int | float | Decimal | UUID | date)):

@@ -16,19 +16,20 @@ __all__ = ["LINGER_S", "Linger"]
 LINGER_S = 0.02
 """Seconds from one page to the next while the relay lingers."""
 _PAGES_PER_S_MIN = 1.5 / LINGER_S
-"""Pages a second from which on lingering saves enough of them."""
+"""The minimum pages a second at which lingering saves enough transactions to be worthwhile."""
 _LARGE_PAGE_EVENTS = 100
 """A page with this many events is worth its transaction, and no pause follows it: more events may wait."""
 _WINDOW_S = 0.15
 """Seconds between decisions."""
 _WINDOW_MAX_S = 5.0
-"""Longest time without pauses before the next decision. That time doubles whenever they have slowed the stream."""
+"""The longest time without pauses before the next decision. That time doubles whenever pauses have slowed the stream."""
 _RATE_SHARE_MIN = 0.7
-"""Share of the rate without pauses that must be left."""
+"""The fraction of the event rate without pauses that must remain while the relay lingers."""
 
 
 class Linger:
-    """Decides from the rate of sent pages how long to linger. Times are seconds of one monotonic clock."""
+    """Decides from the rate of sent pages whether a relay pauses before its next fetch, so that more events gather in one page.
+    Times are seconds of one monotonic clock."""
 
     def __init__(self, page_max: int) -> None:
         self.until_s = -math.inf

@@ -1,7 +1,7 @@
-"""Tells from heartbeats which sessions belong to a frozen process.
+"""Determines from heartbeats which database sessions belong to a frozen process.
 
-Only the watcher's own monotonic clock is used, and only time in which it heard the database counts. So a clock that jumps
-elsewhere, or a database that stalls, makes nobody look frozen.
+Only the watcher's own monotonic clock is used, and only time in which the database answered the watcher counts. So neither a
+clock that jumps elsewhere nor a stalled database makes a process look frozen.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ class Heartbeat(NamedTuple):
 
 
 class SessionWatch:
-    """Remembers for how long each heartbeat has stood still. Keeps only those of the last call. Belongs to one thread."""
+    """Detects frozen database sessions by tracking how long each heartbeat has been unchanged. Remembers only the heartbeats of
+    the last call. Must be used by one thread only."""
 
     def __init__(self, lease_s: float) -> None:
         self._gap_max_s = lease_s / 2
@@ -29,12 +30,16 @@ class SessionWatch:
         self._still_s: dict[Heartbeat, float] = {}
 
     def expired(self, heartbeats: Iterable[Heartbeat], now_s: float) -> list[Heartbeat]:
-        """Returns the heartbeats that have stood still for their own lease. Call it about every quarter of the watcher's lease,
-        with the time after the database has answered. A gap of more than half that lease starts all watching anew.
+        """Returns the heartbeats that have been unchanged for as long as their own lease.
 
-        One gap counts for at most half of a session's lease: a watcher with a longer lease cannot tell whether the database
-        stalled in between."""
+        Call this about every quarter of the watcher's lease, with the time after the database has answered. If more than half
+        that lease passes between two calls, all tracking starts again. The time between two calls counts for at most half of a
+        session's lease, because a watcher with a longer lease cannot know whether the database stalled in between.
+        """
         gap_s, self._heard_s = now_s - self._heard_s, now_s
         before = self._still_s if gap_s <= self._gap_max_s else {}
-        self._still_s = {one: before[one] + min(gap_s, one.lease_s / 2) if one in before else 0.0 for one in heartbeats}
-        return [one for one, still_s in self._still_s.items() if still_s >= one.lease_s]
+        self._still_s = {
+            heartbeat: before[heartbeat] + min(gap_s, heartbeat.lease_s / 2) if heartbeat in before else 0.0
+            for heartbeat in heartbeats
+        }
+        return [heartbeat for heartbeat, still_s in self._still_s.items() if still_s >= heartbeat.lease_s]

@@ -1,7 +1,7 @@
-"""Decides what a message is called: by its type, and a call of a Django task by the task.
+"""Decides the display name of a message: its event type, or the task's name if it is a call of a Django task.
 
-All tasks share one type, since a worker ignores types that it does not know. The task is the call's subject. The subjects of
-other events are often ids, and never a name.
+All tasks share one type, since a worker ignores types that it does not know. The task's name is in the message's subject. The
+subjects of other events are often ids, and are never used as a name.
 """
 
 from __future__ import annotations
@@ -29,12 +29,14 @@ NAME_MAX = 200
 
 
 def message_name(message: Message | None) -> str:
-    """Returns what ``message`` is called. Empty if not even its envelope could be read."""
+    """Returns a message's display name: the task's name for a task call, and otherwise the event type. Returns an empty string
+    for None, which stands for a message whose envelope could not be read."""
     return "" if message is None else task_of(message) or message.type
 
 
 def name_from(type: str, subject: str | None) -> str:
-    """Returns what a message with this type and subject is called."""
+    """Returns the display name of a message with this type and subject: the task's name for a task call, and otherwise the
+    type."""
     return task_from(type, subject) or type
 
 
@@ -48,15 +50,16 @@ def task_from(type: str, subject: str | None) -> str | None:
 
 
 def cause_of_task(fingerprint: str, task: str | None) -> str:
-    """Returns the fingerprint of a failure of ``task``, which other tasks that fail alike do not share. Leaves one as it is
-    that is empty, of no task, or of this task already."""
+    """Makes a failure's fingerprint specific to ``task``, so that other tasks that fail in the same way are grouped separately.
+    Returns it unchanged if it is empty, if there is no task, or if it is already specific to this task."""
     if not fingerprint or task is None or is_cause_of(fingerprint, task):
         return fingerprint
     return _digits(f"{fingerprint} {task}", 12) + _digits(task, 4)
 
 
 def is_cause_of(fingerprint: str, task: str) -> bool:
-    """Returns whether only ``task`` has this fingerprint. Those of earlier releases can stand for several tasks."""
+    """Returns whether a failure's fingerprint is specific to ``task``. Fingerprints from earlier releases can cover several
+    tasks."""
     return fingerprint[12:] == _digits(task, 4)
 
 
@@ -66,12 +69,13 @@ def _digits(text: str, count: int) -> str:
 
 @lru_cache(maxsize=1024)
 def is_task_name(text: str) -> bool:
-    """Only a dotted path names a task, so a name has no spaces, markup or control characters, whoever has sent the call."""
+    """Returns whether ``text`` is a dotted path, as a task's name must be. So a name has no spaces, markup or control
+    characters, whoever sent the call."""
     # A module's name may begin with a digit, or have a hyphen.
     parts = text.replace("-", "_").split(".")
     return (
         len(text) <= NAME_MAX
         and len(parts) > 1
         and text.isprintable()
-        and all(one and f"_{one}".isidentifier() for one in parts)
+        and all(part and f"_{part}".isidentifier() for part in parts)
     )

@@ -1,7 +1,7 @@
-"""Decides whether a dead letter gets its call of ``on_dead``, and describes that call in the dead letter's history.
+"""Decides whether the ``on_dead`` callback is called for a dead letter, and records that call in the dead letter's history.
 
-The function tells others that a message has failed, so it is called only where that is known: the handler has run and failed,
-and nothing says that an effect of the message may have happened.
+The callback reports to others that a message has failed, so it is called only where that is certain: the handler has run and
+failed, and nothing suggests that an effect of the message may have happened.
 """
 
 from __future__ import annotations
@@ -23,32 +23,35 @@ __all__ = [
 ]
 
 DOUBTFUL_REASONS = ("maybe_handled", "outcome_unknown")
-"""A handler that gives one of these reasons itself is taken at its word."""
+"""Reasons which mean that the message's effect may have happened. They count even if the handler gave the reason itself."""
 RETRIED_REASONS = ("handler_error", "handler_timeout", "swallowed_error", "transient", "unavailable", "worker_lost")
-"""The reasons of a message that has run out of attempts. With any other, its handler has called the failure permanent."""
+"""The reasons of a message that has run out of attempts. With any other reason, its handler declared the failure permanent."""
 _WITHOUT_EFFECT = (EffectState.NOT_SENT.value, EffectState.REFUSED.value)
 
 
 class OnDeadReport(TypedDict):
-    """What became of the call. It is stored as ``on_dead`` in the history's entry of the run that made the dead letter."""
+    """The outcome of an ``on_dead`` callback. It is stored as ``on_dead`` in the history entry of the run that made the dead
+    letter."""
 
     state: Literal["done", "done_before", "skipped", "failed"]
     error: NotRequired[str]
-    """Why it was skipped, or how it failed."""
+    """Why the callback was skipped, or how it failed."""
     traceback: NotRequired[str]
 
 
 class Precedents(NamedTuple):
-    """What the database knows of a message's past."""
+    """What the database records about a message's earlier effects. It decides whether ``on_dead`` may be called."""
 
     calls: Mapping[str, str]
-    """The state of each of its ``ctx.once`` calls, by name."""
+    """The state of each of the message's ``ctx.once`` calls, by name."""
     was_maybe_handled: bool
-    """Whether it has been a dead letter as an old copy that may have been handled, or for an ended transaction."""
+    """Whether the message was a dead letter before, as an old copy that may have been handled or because its handler ended the
+    transaction."""
 
 
 def find_doubt(reason: str, calls: Mapping[str, str]) -> str | None:
-    """Returns why an effect may have happened, by the dead letter's reason and the states of its outside calls."""
+    """Explains why a dead letter's effect may have happened, from its reason and the states of its outside calls. Returns None
+    if nothing suggests that it has."""
     for name, state in calls.items():
         if state not in _WITHOUT_EFFECT:
             return f"the outside call {name!r} {'has' if state == EffectState.COMPLETED.value else 'may have'} happened"
@@ -56,12 +59,12 @@ def find_doubt(reason: str, calls: Mapping[str, str]) -> str | None:
 
 
 def has_committed(history: str) -> bool:
-    """Returns whether the history tells of a call that was committed."""
+    """Returns whether a dead letter's history records an ``on_dead`` call that was committed."""
     return any(report["state"] in ("done", "done_before") for report in _find_reports(json.loads(history)))
 
 
 def last_report(entries: Sequence[Mapping[str, OnDeadReport]]) -> OnDeadReport | None:
-    """Returns the report in the last of a history's entries, if it has one."""
+    """Returns the ``on_dead`` report in the last entry of a dead letter's history, or None if that entry has none."""
     return next(iter(_find_reports(entries[-1:])), None)
 
 
@@ -70,6 +73,7 @@ def _find_reports(entries: Iterable[Mapping[str, OnDeadReport]]) -> list[OnDeadR
 
 
 def history_with_report(history: str, report: OnDeadReport) -> str:
-    """Adds the report to the last entry. An entry of its own would be taken for the cause of the dead letter."""
+    """Returns the history with the ``on_dead`` report added to its last entry. A separate entry would be mistaken for the cause
+    of the dead letter."""
     *earlier, last = json.loads(history)
     return json.dumps([*earlier, last | {"on_dead": report}], ensure_ascii=False)

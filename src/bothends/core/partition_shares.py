@@ -15,20 +15,22 @@ __all__ = ["Share", "quota", "share"]
 
 
 class Share(NamedTuple):
+    """The partitions that one member of a consumer group takes and gives up in a rebalance."""
+
     take: list[int]
     """Free partitions that this member takes."""
     give_up: list[int]
     """Partitions above this member's quota. It finishes their records in flight, then releases them."""
     wanting: bool
-    """Whether other members still have partitions that are due to this one. It must then decide again soon."""
+    """Whether other members still hold partitions that this member should get. It must then rebalance again soon."""
 
 
 def quota(partitions: int, claims: Mapping[int, str], members: Sequence[str], me: str, salt: int = 0) -> int:
-    """Returns how many of ``partitions`` are due to ``me``. ``members`` are all live ones, in an order that must be the
-    same for every member.
+    """Returns how many of a topic's ``partitions`` the group member ``me`` should own. ``members`` are all live members, in an
+    order that must be the same for each of them.
 
-    If the partitions don't divide evenly, the members that already have most get one more, so that none moves without
-    need. Among equals ``salt`` (of the topic) decides, so that it is not the same member for every topic.
+    If the partitions don't divide evenly, the members that already have most get one more, so that no partition moves without
+    need. Ties are broken by ``salt``, which comes from the topic, so that the same member does not win for every topic.
     """
     held = Counter(claims.values())
     rank = {member: (-held[member], (index + salt) % len(members)) for index, member in enumerate(members)}
@@ -37,9 +39,10 @@ def quota(partitions: int, claims: Mapping[int, str], members: Sequence[str], me
 
 
 def share(partitions: int, claims: Mapping[int, str], members: Sequence[str], me: str, salt: int = 0) -> Share:
-    """Decides what ``me`` takes and gives up. ``claims`` names the member of each taken partition."""
+    """Decides which partitions the group member ``me`` takes and gives up. ``claims`` maps each taken partition to its
+    owner."""
     due = quota(partitions, claims, members, me, salt)
-    mine = sorted(number for number, member in claims.items() if member == me and number < partitions)
+    owned = sorted(number for number, member in claims.items() if member == me and number < partitions)
     free = [number for number in range(partitions) if number not in claims]
-    take = free[: max(0, due - len(mine))]
-    return Share(take, mine[due:], len(mine) + len(take) < due)
+    take = free[: max(0, due - len(owned))]
+    return Share(take, owned[due:], len(owned) + len(take) < due)

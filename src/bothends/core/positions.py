@@ -34,7 +34,7 @@ class PartitionOffsets:
         self.position = position
         """The position that may be stored. All records before it are settled."""
         self.stored: int | None = position
-        """The position that is stored; None if storing has failed."""
+        """The position that was last stored, or None if storing it has failed."""
         self.next = position
         """The lowest offset that may be handed out next."""
         self._in_flight: deque[int] = deque()
@@ -44,7 +44,8 @@ class PartitionOffsets:
         return len(self._in_flight)
 
     def hand_out(self, *offsets: int) -> None:
-        """Notes that the worker gets the records at ``offsets``. Offsets must grow within a partition."""
+        """Records that the records at ``offsets`` are now in flight at the worker. Raises ValueError unless the offsets
+        increase within the partition."""
         if not offsets:
             return
         if offsets[0] < self.next or not all(map(lt, offsets, offsets[1:])):
@@ -53,31 +54,41 @@ class PartitionOffsets:
         self.next = offsets[-1] + 1
 
     def settle(self, *offsets: int) -> None:
-        """Notes that the records at ``offsets`` are done. ``position`` moves once no older one is in flight. Ignores offsets
-        that are unknown or settled already."""
+        """Marks the records at ``offsets`` as done, and advances ``position`` up to the oldest record that is still in flight.
+        Ignores offsets that are unknown or already settled."""
         in_flight = self._in_flight
         settled = self._settled
         if not in_flight:
             return
+        # Fast path: the worker settles exactly the records in flight, in order, so none needs to be remembered.
         if not settled and len(offsets) == len(in_flight) and offsets == tuple(in_flight):
             self.position = in_flight[-1] + 1
             in_flight.clear()
             return
         first = in_flight[0]
         end = self.next
+        # Ignore offsets outside the range in flight. After a rewind, a late settle can name an offset that will be handed out
+        # again. If it were remembered, the position would later pass that record before it has been handled again.
         settled.update([offset for offset in offsets if first <= offset < end])
+        # Advance only over the settled records at the front. If 6 is done while 5 still runs, storing position 7 would skip
+        # record 5 after a crash.
         while in_flight and in_flight[0] in settled:
             head = in_flight.popleft()
             settled.remove(head)
             self.position = head + 1
         if not in_flight:
-            settled.clear()  # offsets that are left lie in a gap, and were never handed out
+            # Any offsets that remain lie in a gap of the log and were never handed out, so the loop above would never remove
+            # them.
+            settled.clear()
 
     def rewind(self, offset: int) -> None:
-        """Goes back, so that records from ``offset`` on are handed out again. Those before it stay in flight."""
+        """Rewinds the partition, so that records from ``offset`` on are handed out again. Earlier records stay in flight."""
         while self._in_flight and self._in_flight[-1] >= offset:
             self._in_flight.pop()
+        # Records from ``offset`` on will be delivered again, so forget that they were settled. Otherwise the position could
+        # pass them while their second delivery is still in flight.
         self._settled = {settled for settled in self._settled if settled < offset}
+        # An older record may still be in flight, so the position must not jump forward to ``offset``.
         self.position = min(self.position, offset)
         self.next = offset
 
@@ -100,7 +111,7 @@ class OffsetTracker(Generic[P]):
 
     @property
     def room(self) -> int:
-        """How many more records may be handed out now; never negative."""
+        """How many more records may be handed out before the limit on records in flight is reached. Never negative."""
         return max(0, self._unsettled_max - sum(map(len, map(_IN_FLIGHT, self._runs.values()))))
 
     def begin(self, partition: P, position: int) -> None:
@@ -115,35 +126,37 @@ class OffsetTracker(Generic[P]):
         self._runs[partition].hand_out(*offsets)
 
     def settle(self, partition: P, *offsets: int) -> None:
-        run = self._runs.get(partition)
-        if run is not None:
-            run.settle(*offsets)
+        tracked = self._runs.get(partition)
+        # The partition may have been taken away while its records were being handled. Settling them then has no effect.
+        if tracked is not None:
+            tracked.settle(*offsets)
 
     def rewind(self, partition: P, offset: int) -> bool:
-        """Goes back to ``offset``. Returns False if the partition is not assigned to this member."""
-        run = self._runs.get(partition)
-        if run is not None:
-            run.rewind(offset)
-        return run is not None
+        """Rewinds a partition, so that its records from ``offset`` on are handed out again. Returns False if the partition is
+        not assigned to this member."""
+        tracked = self._runs.get(partition)
+        if tracked is not None:
+            tracked.rewind(offset)
+        return tracked is not None
 
     def next(self, partition: P) -> int:
         return self._runs[partition].next
 
     def nexts(self) -> dict[P, int]:
-        """Returns ``next`` of each partition."""
+        """Returns, for each partition, the lowest offset that may be handed out next."""
         return dict(zip(self._runs, map(_NEXT, self._runs.values()), strict=True))
 
     def to_store(self) -> dict[P, int]:
-        """Returns the positions that are not stored."""
-        return {partition: run.position for partition, run in self._runs.items() if run.position != run.stored}
+        """Returns the position of each partition whose current position has not been stored yet."""
+        return {partition: tracked.position for partition, tracked in self._runs.items() if tracked.position != tracked.stored}
 
     def stored(self, positions: Mapping[P, int]) -> None:
-        """Notes that these positions are stored. A partition that has moved on meanwhile must be stored again."""
+        """Records that these positions were stored. A partition that has advanced in the meantime must be stored again."""
         for partition, position in positions.items():
             if partition in self._runs:
                 self._runs[partition].stored = position
 
     def not_stored(self, partition: P) -> None:
-        """Notes that storing has failed, so that the position is stored again."""
+        """Records that storing a partition's position has failed, so that ``to_store`` returns it again."""
         if partition in self._runs:
             self._runs[partition].stored = None

@@ -21,13 +21,14 @@ Rule: TypeAlias = str | re.Pattern[str] | Callable[[str, str], str]
 
 HIDDEN = "[redacted]"
 VERSION_HEADER = "bothends-version-"
-"""Begins the name of each header that has the body of a newer version of the event."""
+"""The prefix of each header that carries the body of a newer version of the event."""
 BODY_MAX = 1_000_000
 """Bytes of the largest body that is shown."""
 SEARCHED_MAX = 20_000
 """Characters of the longest text of an error or a log line in which secrets are searched for. A longer one is hidden whole."""
 _PATH_MAX = 1_000
-"""Characters of all names around a value. Below longer ones each value is hidden, since rules read them for each."""
+"""The most characters in a value's path of field names. A value with a longer path is always hidden, since the rules would read
+the whole path again for each value."""
 _QUOTED_MIN = 3
 """A hidden value is searched for in texts if it has 3 characters or more."""
 _TOKEN = re.compile(r'"(?:[^"\\]++|\\.)*+"|[][{}:]|[^][{}:,"\s]+')
@@ -40,7 +41,7 @@ _TASK_FIELDS = {"task", "args", "kwargs"}
 
 
 class _Value(NamedTuple):
-    """A string, number or boolean in a JSON text. ``path`` has the names of the fields around it."""
+    """A string, number or boolean in a JSON text. ``path`` has the names of the fields that enclose it."""
 
     path: tuple[str, ...]
     text: str
@@ -54,7 +55,8 @@ class _Value(NamedTuple):
 
 
 class Redactor:
-    """Applies rules: names of fields and headers, patterns, and functions ``(path, text)``. Raises ConfigError for others."""
+    """Hides personal data in message bodies, headers and error texts. A rule is the name of a field or header, a pattern, or a
+    function of ``(path, text)``. Raises ConfigError for any other rule."""
 
     def __init__(self, rules: Sequence[Rule] = ()) -> None:
         if not isinstance(rules, list | tuple) or not all(map(_is_rule, rules)):
@@ -96,7 +98,7 @@ class Redactor:
         return self._rewritten(body, lambda _, shown: shown)
 
     def headers(self, headers: Iterable[Sequence[Any]]) -> list[list[Any]]:
-        """Redacts pairs of a name and a value, which is text or bytes."""
+        """Redacts message headers, given as pairs of a name and a value that is text or bytes."""
         return [[name, self._header(name, value)] for name, value in headers]
 
     def _header(self, name: str, value: str | bytes | None) -> str | bytes | None:
@@ -111,14 +113,20 @@ class Redactor:
         return value and self.text(value, [name])
 
     def quoting(self, body: bytes | None, headers: Sequence[tuple[str, bytes]]) -> Callable[[str], str]:
-        """Returns a function like ``text`` that also hides the hidden values of this message, which errors tend to quote."""
+        """Returns a function that redacts a text, and also hides this message's redacted values in it, since errors tend to
+        quote them."""
         return partial(self.hide_quoted, [self.quotable(body, headers)])
 
     def quotable(self, body: bytes | None, headers: Sequence[tuple[str, bytes]]) -> dict[str, str]:
-        """Returns each form of a message's hidden values, with what is shown for it. It has all values, however many, since
-        one that is left out would be logged."""
+        """Maps each way in which a message's redacted values may be quoted to the replacement that is shown. The result has all
+        values, however many there are, since a value that was left out would be logged."""
         bodies = [body or b"", *(value for name, value in headers if name.startswith(VERSION_HEADER))]
-        values = (value for one in bodies for value in _values(one, any_size=True) or () if len(value.text) >= _QUOTED_MIN)
+        values = (
+            value
+            for version_body in bodies
+            for value in _values(version_body, any_size=True) or ()
+            if len(value.text) >= _QUOTED_MIN
+        )
         hidden = {value.text: shown for value, shown in self._hidden(values)}
         for name, raw in headers:
             if len(text := raw.decode(errors="replace")) >= _QUOTED_MIN and (shown := self.text(text, (name,))) != text:
@@ -126,12 +134,13 @@ class Redactor:
         return {form: hidden[text] for text in hidden for form in _forms(text)}
 
     def hide_quoted(self, quotable: Sequence[dict[str, str]], text: str) -> str:
-        """Hides the values of all these messages in one pass, the longest first, since one may be a part of another."""
+        """Redacts ``text``, and hides every value from the ``quotable`` maps in it. Replaces them in one pass, longest first,
+        since one value may be part of another."""
         if len(text) > SEARCHED_MAX:
             return f"{_MARK}: more than {SEARCHED_MAX:,} characters]"
         if quoted := {form: shown for forms in quotable for form, shown in forms.items() if form in text}:
             pattern = "|".join(map(re.escape, sorted(quoted, key=len, reverse=True)))
-            text = re.sub(pattern, lambda found: quoted[found[0]], text)
+            text = re.sub(pattern, lambda match: quoted[match[0]], text)
         return self.text(text)
 
     def shown(self, result: T) -> T:
@@ -149,8 +158,8 @@ class Redactor:
         if hasattr(value, "_asdict"):
             return value._replace(**self._field("", value._asdict()))
         if type(value) is dict:
-            return {key: self._field(key, one) for key, one in value.items()}
-        return type(value)(self._field("", one) for one in value) if type(value) in (list, tuple) else value
+            return {key: self._field(key, item) for key, item in value.items()}
+        return type(value)(self._field("", item) for item in value) if type(value) in (list, tuple) else value
 
     def editable(self, body: bytes) -> bytes:
         """Redacts a body for a person who edits it. Hidden values are numbered, so that items of a list may be moved."""
@@ -196,15 +205,16 @@ class Redactor:
 
 
 def _forms(text: str) -> set[str]:
-    """Returns how a value may look in a text: as it is or in JSON, and each of these in the ``repr`` of a string or of bytes.
-    That escapes an apostrophe only if a double quote is somewhere near."""
+    """Returns the ways in which a value may appear in an error text: as it is or JSON-escaped, and each of these inside the
+    ``repr`` of a string or of bytes. ``repr`` escapes an apostrophe only if the text also has a double quote, so both cases are
+    included."""
     forms = {text, json.dumps(text)[1:-1]}
     if len(forms) == 1 and "'" not in text and text.isprintable():
         return forms
     forms.add(json.dumps(text, ensure_ascii=False)[1:-1])
-    for one in list(forms):
+    for form in list(forms):
         for end in ("", '"'):
-            forms |= {repr(one + end)[1 : -1 - len(end)], repr((one + end).encode(errors="replace"))[2 : -1 - len(end)]}
+            forms |= {repr(form + end)[1 : -1 - len(end)], repr((form + end).encode(errors="replace"))[2 : -1 - len(end)]}
     return forms
 
 
@@ -213,7 +223,8 @@ def _is_rule(rule: object) -> bool:
 
 
 def _folded(path: str) -> str:
-    """Makes ``card_number`` and ``cardNumber`` equal. The dots at both ends keep a name from matching a part of another."""
+    """Normalises a field path, so that ``card_number`` and ``cardNumber`` are equal. The dots at both ends keep a name from
+    matching part of another name."""
     return f".{path}.".casefold().replace("_", "").replace("-", "")
 
 
@@ -226,27 +237,27 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
         parsed = json.loads(text, parse_int=str)
     except (ValueError, RecursionError):
         return None
-    found: list[_Value] = []
-    around: list[tuple[str, ...]] = []
+    values: list[_Value] = []
+    enclosing_paths: list[tuple[str, ...]] = []
     path: tuple[str, ...] = ()
     names = _arg_names(parsed)
     position = -1
     for token in _TOKEN.finditer(text):
-        if len(around) == 2 and path == ("args",) and token[0] not in ("}", "]"):
+        if len(enclosing_paths) == 2 and path == ("args",) and token[0] not in ("}", "]"):
             position += 1
         if token[0] in ("{", "["):
-            around.append(path)
+            enclosing_paths.append(path)
         elif token[0] in ("}", "]"):
-            path = around.pop()
+            path = enclosing_paths.pop()
         elif token[0] == ":":  # so the last string was a field's name
-            path = (*around[-1], found.pop().text)
+            path = (*enclosing_paths[-1], values.pop().text)
         elif token[0] != "null":
             value = _Value(path, json.loads(token[0]) if token[0][0] == '"' else token[0], token)
             if names is not None and path[:1] == ("args",):
                 keyword = ("kwargs", names[min(position, len(names) - 1)], *path[1:]) if names and position >= 0 else ()
                 value = value._replace(as_keyword=keyword)
-            found.append(value)
-    return found if names is None else [value for value in found if not (names and value.path == ("arg_names",))]
+            values.append(value)
+    return values if names is None else [value for value in values if not (names and value.path == ("arg_names",))]
 
 
 def _arg_names(parsed: object) -> list[str] | None:
@@ -254,7 +265,7 @@ def _arg_names(parsed: object) -> list[str] | None:
     if not isinstance(parsed, dict) or not parsed.keys() >= _TASK_FIELDS or not isinstance(parsed["args"], list):
         return None
     names = parsed.get("arg_names")
-    return names if isinstance(names, list) and all(isinstance(one, str) for one in names) else []
+    return names if isinstance(names, list) and all(isinstance(name, str) for name in names) else []
 
 
 def _replaced(body: bytes, changes: Iterable[tuple[_Value, str]]) -> bytes:

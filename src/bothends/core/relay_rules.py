@@ -60,13 +60,18 @@ Row = tuple[Any, ...]
 
 
 class Cursor(NamedTuple):
+    """How far a relay has read the outbox: every row with ``seq <= hwm`` that ``snapshot`` sees was fetched."""
+
     hwm: int
     snapshot: str
 
 
 class Stream(NamedTuple):
-    """Lanes that are read together. While a large late transaction is read page by page, ``target`` is the snapshot up to
-    which late rows are read, ``after`` the sequence number up to which they were fetched, and ``spans`` where they lie."""
+    """A set of outbox lanes that share a cursor, and so are read with one query.
+
+    While a large transaction that committed late is read page by page, ``target`` is the snapshot up to which late rows are
+    read, ``after`` is the sequence number up to which they were fetched, and ``spans`` says where they lie.
+    """
 
     lanes: int
     hwm: int
@@ -77,7 +82,7 @@ class Stream(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """Says that these lanes are done up to this cursor, and with them the rows of ``pages``."""
+    """A relay's progress that can be stored: these lanes are done up to this cursor, including the rows in ``pages``."""
 
     lanes: int
     hwm: int
@@ -88,7 +93,7 @@ class Segment(NamedTuple):
 
 
 class Hold(NamedTuple):
-    """A row that goes to the table ``held`` instead of being published."""
+    """An outbox row that goes to the table ``held`` instead of being published."""
 
     seq: int
     state: str
@@ -97,7 +102,7 @@ class Hold(NamedTuple):
 
 
 class HeldWork(NamedTuple):
-    """Describes what waits in ``held`` and ``delayed`` for the lanes of one relay."""
+    """Summarises the events that wait in the tables ``held`` and ``delayed`` for the lanes of one relay."""
 
     blocked_lanes: int
     """The lanes that have held keys, as a mask."""
@@ -109,20 +114,25 @@ class HeldWork(NamedTuple):
 
 _FLAG = 2
 MESSAGE_SEQ = 1 << 62
-"""The seq of a message's first event is this plus the message's position in the log. No row has a number that high. A message
-has more bytes than events, so the numbers of two messages never overlap."""
+"""The base for the sequence numbers of events that are written as WAL messages. A message's first event gets this plus the
+message's position in the log. No table row has a number that high. A message has more bytes than events, so the numbers of two
+messages never overlap."""
 PAGE_BYTES = 8 * 1024 * 1024
 """Bytes of the bodies of one page. The row that exceeds this limit is the last one of its page."""
 
 
 def is_full(rows: Sequence[Row], limit: int, body: int) -> bool:
-    """Returns whether a page may have been cut: at ``limit`` rows, at ``PAGE_BYTES``, or at a body that was too large."""
+    """Returns whether more outbox rows may follow this page, because it was cut at ``limit`` rows, at ``PAGE_BYTES``, or at a
+    body that was too large. ``body`` is the index of the body in a row."""
+    # An oversized body is not fetched, so the sum below would miss it, although the page may have been cut at that row.
     if len(rows) >= limit or (rows and rows[-1][_FLAG : _FLAG + 1] == (TOO_LARGE,)):
         return True
     return sum([len(row[body] or b"") for row in rows]) >= PAGE_BYTES
 
 
 class Page(NamedTuple):
+    """The outbox rows that one poll has fetched, and the cursors after them."""
+
     rows: list[Row]
     streams: list[Stream]
     """The streams after this page, in the order they were asked for."""
@@ -141,26 +151,35 @@ def advance(
     last: int,
     seq: int,
 ) -> tuple[Stream, bool]:
-    """Returns the stream after one page, and whether the rows in ``new`` count. ``now`` is the snapshot of the page,
-    ``last`` the sequence's last value as read in it, ``seq`` the position of the sequence number in a row. ``late_full``
-    and ``new_full`` say whether there may be more rows of that kind.
+    """Advances a stream's cursor past one fetched page. Returns the new stream, and whether the rows in ``new`` may be used.
 
-    All late rows must go before any new row. When the page of new rows is not full, ``hwm`` moves on to the sequence's
-    last value, so that polls don't read the rows of an uncommitted bulk insert again and again.
+    ``late`` are rows below the cursor whose transactions committed late, and ``new`` are rows above it. ``late_full`` and
+    ``new_full`` say whether there may be more rows of that kind. ``now`` is the page's snapshot, ``last`` is the sequence's
+    last value as read in it, and ``seq`` is the index of the sequence number in a row.
+
+    All late rows must go before any new row. When the page of new rows is not full, ``hwm`` moves on to the sequence's last
+    value, so that polls don't read the rows of an uncommitted bulk insert again and again.
     """
+    # Late rows that take several pages are all read up to the snapshot of the first page. With a newer snapshot, a transaction
+    # that committed between two pages could have rows below ``after``, and they would be skipped.
     target = stream.target or now
     if late_full:
+        # More late rows may follow. Drop this page's new rows and keep the cursor, so that they are fetched again later. If
+        # they were published now, a new row could overtake a late row with the same key.
         return stream._replace(target=target, after=late[-1][seq]), False
     hwm = max(stream.hwm, new[-1][seq]) if new else stream.hwm
+    # Jump to the sequence's last value only if the page has every new row. After a full page, the jump would skip the visible
+    # rows that did not fit. ``last`` also belongs to the snapshot ``now``, and not to an older target.
     if not new_full and target == now:
         hwm = max(hwm, last)
     return Stream(stream.lanes, hwm, target), True
 
 
 def newest(segments: Sequence[Segment]) -> list[Segment]:
-    """Merges the segments of the same lanes: the last cursor counts, with the rows of all of them."""
+    """Merges progress records for the same lanes into one, which has the last cursor and the rows of all of them."""
     kept: dict[int, Segment] = {}
     for segment in segments:
+        # Remove the entry and insert it again below, so that the result is ordered by each mask's last segment.
         before = kept.pop(segment.lanes, None)
         published = segment.published + (before.published if before else 0)
         pages = before.pages + segment.pages if before else segment.pages
@@ -169,7 +188,7 @@ def newest(segments: Sequence[Segment]) -> list[Segment]:
 
 
 def merge(streams: Iterable[Stream]) -> list[Stream]:
-    """Merges streams that have the same cursor. Drops streams without lanes."""
+    """Merges streams that have the same cursor, so that their lanes are read together. Drops streams without lanes."""
     lanes: dict[tuple[int, str, str | None, int, Spans | None], int] = {}
     for stream in streams:
         if stream.lanes:
@@ -180,18 +199,20 @@ def merge(streams: Iterable[Stream]) -> list[Stream]:
 
 def fair_share(relays: int, lanes: int = LANES) -> int:
     """Returns how many lanes each of ``relays`` live relays may have."""
+    # Round up. With 64 lanes and 3 relays, a share of 21 would leave one lane that no relay may take.
     return -(-lanes // max(1, relays))
 
 
 def surplus(mine: int, relays: int, lanes: int = LANES) -> int:
-    """Returns the lanes of ``mine``, the highest ones, that a relay has to give up. Both are masks."""
+    """Returns the lanes that a relay must give up because it owns more than its fair share: the highest ones of ``mine``. Both
+    ``mine`` and the result are bit masks."""
     return mask_of(list(lanes_of(mine, lanes))[fair_share(relays, lanes) :])
 
 
 LOOK_SHARE = 2
 """The pause after a poll is at least this many times as long as the poll took."""
 TRICKLE = 4
-"""While rows come, but most polls find none, pauses grow to at most this many times ``busy_s``."""
+"""While rows keep arriving but most polls find none, pauses grow to at most this many times ``busy_s``."""
 
 
 def pause_s(last_s: float, *, took_s: float, rows: int, busy: bool, busy_s: float, idle_s: float) -> float:
@@ -204,13 +225,14 @@ def pause_s(last_s: float, *, took_s: float, rows: int, busy: bool, busy_s: floa
     """
     if not busy:
         return min(max(last_s, busy_s) * 1.5, idle_s)
-    wished_s = last_s / 2 if rows > 1 else last_s if rows else last_s * 1.5
+    # Several rows mean that events arrive faster than polls, so halve the pause. One row keeps it, and none lengthens it.
+    preferred_s = last_s / 2 if rows > 1 else last_s if rows else last_s * 1.5
     longest_s = max(busy_s, idle_s)
-    return min(max(busy_s, min(wished_s, TRICKLE * busy_s), LOOK_SHARE * took_s), longest_s)
+    return min(max(busy_s, min(preferred_s, TRICKLE * busy_s), LOOK_SHARE * took_s), longest_s)
 
 
 def lanes_of(mask: int, lanes: int = LANES) -> Iterator[int]:
-    """Yields the lanes of a mask, in order. ``lanes`` is the number of lanes that there are (an outbox has ``LANES``)."""
+    """Yields the lane numbers in a bit mask, in order. ``lanes`` is the total number of lanes (an outbox has ``LANES``)."""
     return (lane for lane in range(lanes) if mask >> lane & 1)
 
 

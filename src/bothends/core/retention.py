@@ -12,13 +12,14 @@ from bothends.errors import ConfigError
 __all__ = ["CHECK_S", "Window", "inbox_keep_s", "retry_horizon_s"]
 
 CHECK_S = 300.0
-"""Seconds between two looks of a broker for records that it may delete (Kafka's default log.retention.check.interval.ms)."""
+"""Seconds between a broker's checks for records that it may delete (Kafka's default log.retention.check.interval.ms)."""
 _UNBOUNDED_ATTEMPTS = 100
 
 
 class Window(NamedTuple):
-    """Says how long a topic can still deliver a record. ``keep_s`` is None if that is for ever, as for a compacted topic.
-    ``segment_s`` is how long a record outlives ``keep_s``, or without that the retention that it is known to outlast."""
+    """How long a topic can still deliver a record. ``keep_s`` is None if that is for ever, as for a compacted topic.
+    ``segment_s`` is how long a record may outlive ``keep_s``. If ``keep_s`` is None, ``segment_s`` is the time for which
+    records are known to be kept at least."""
 
     topic: str
     keep_s: float | None
@@ -26,7 +27,8 @@ class Window(NamedTuple):
 
 
 def retry_horizon_s(retry: Retry) -> float:
-    """Returns for how many seconds a message can be retried, at most. A policy without end counts as seven days."""
+    """Returns the longest time, in seconds, over which a message can be retried. A policy with unlimited attempts counts as
+    seven days."""
     if retry.attempts is None:
         return DELAY_MAX_S
     return min(sum(retry.delay_s(n, 0.0) for n in range(1, min(retry.attempts, _UNBOUNDED_ATTEMPTS))), DELAY_MAX_S)

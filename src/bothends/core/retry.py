@@ -81,11 +81,11 @@ class Retry:
         object.__setattr__(self, "permanent", tuple(self.permanent))
         object.__setattr__(self, "transient", tuple(self.transient))
         object.__setattr__(self, "unavailable", tuple(self.unavailable))
-        for one in self.unavailable:
-            if not _is_class_of_exceptions(one):
-                raise ValueError(f"unavailable takes classes of exceptions, such as [ConnectionError], not {one!r}")
-            if one in (*self.permanent, *self.transient):
-                raise ValueError(f"{one.__name__} is in unavailable, and in permanent or transient: name it only once")
+        for error_class in self.unavailable:
+            if not _is_class_of_exceptions(error_class):
+                raise ValueError(f"unavailable takes classes of exceptions, such as [ConnectionError], not {error_class!r}")
+            if error_class in (*self.permanent, *self.transient):
+                raise ValueError(f"{error_class.__name__} is in unavailable, and in permanent or transient: name it only once")
 
     def delay_s(self, failures: int, jitter: float) -> float:
         """Returns the seconds to wait after ``failures`` failed runs (1 or more). ``jitter`` is a random number
@@ -97,5 +97,5 @@ class Retry:
         return self.attempts is not None and failures >= self.attempts
 
 
-def _is_class_of_exceptions(given: object) -> bool:
-    return isinstance(given, type) and issubclass(given, Exception)
+def _is_class_of_exceptions(value: object) -> bool:
+    return isinstance(value, type) and issubclass(value, Exception)

@@ -1,4 +1,5 @@
-"""Describes a setting that can break a promise. Each store and broker reports its own, and ``bothends doctor`` shows them."""
+"""Describes a database or broker setting that can break a delivery guarantee. Each store and broker reports its own risks, and
+``bothends doctor`` shows them."""
 
 from __future__ import annotations
 
@@ -9,8 +10,8 @@ __all__ = ["Risk"]
 
 class Risk(NamedTuple):
     level: Literal["error", "warning", "unknown"]
-    """``error``: bothends cannot work, or a crash of one server can lose events. ``warning``: it takes more, such as a lost
-    disk or a long outage. ``unknown``: the server does not tell."""
+    """``error``: bothends cannot work, or a crash of one server can lose events. ``warning``: events are lost only after
+    something worse, such as a lost disk or a long outage. ``unknown``: the server does not report the setting."""
     rule: str
     """A name that never changes, for ``--ignore``."""
     what: str

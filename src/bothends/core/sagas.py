@@ -40,7 +40,7 @@ Trouble = Literal["undo_failed", "outcome_unknown", "step_failed", "unanswered",
 
 
 class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
-    """An encoded message or state. It can be sent although its class has changed since."""
+    """An encoded saga message or saga state. It can still be sent if its class has changed since it was encoded."""
 
     type: str
     version: int
@@ -53,7 +53,7 @@ class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False)
 
 
 class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
-    """One command that an instance has sent."""
+    """One command that a saga instance has sent, with its undo command and its status."""
 
     name: str
     """The command's type, and its number among those of that type: ``card.charge#1``."""
@@ -68,12 +68,12 @@ class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a handler will get its result."""
+        """Whether the saga still waits for this step's result, so that a handler will get it."""
         return self.status == "open" and not self.is_given_up
 
     @property
     def is_unsettled(self) -> bool:
-        """Whether an answer can still change it."""
+        """Whether a reply can still change this step's status."""
         return self.status in ("open", "failed", "undoing")
 
     @property
@@ -82,7 +82,7 @@ class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
 
 
 class Wait(Struct, frozen=True, omit_defaults=True):
-    """An instance expects an event of one of these types."""
+    """A saga instance's wait for an event of one of these types, with an optional deadline."""
 
     name: str
     types: tuple[str, ...]
@@ -90,20 +90,22 @@ class Wait(Struct, frozen=True, omit_defaults=True):
 
 
 class Alarm(NamedTuple):
-    """From this time on a person must look at an instance, unless it moves on."""
+    """The time from which a saga instance needs a person's attention unless it makes progress, and the kind of problem."""
 
     at_s: float
     trouble: Trouble
 
 
 class Instance(Struct, frozen=True, omit_defaults=True):
+    """The stored state of one saga instance."""
+
     stage: Literal["unstarted", "running", "finished", "aborted"] = "unstarted"
     state: Packed | None = None
     steps: tuple[Step, ...] = ()
     waits: tuple[Wait, ...] = ()
     waits_made: int = 0
     early: tuple[Packed, ...] = ()
-    """The events that have come before its start."""
+    """The events that arrived before the event that starts the instance."""
 
     @property
     def status(self) -> str:
@@ -115,24 +117,24 @@ class Instance(Struct, frozen=True, omit_defaults=True):
 
     @property
     def awaited(self) -> list[str]:
-        """The types of its open commands and expected events."""
+        """The types of the commands whose replies the saga instance waits for, and of the events that it expects."""
         commands = [step.command.type for step in self._awaited_steps]
         return commands + [type for wait in self.waits for type in wait.types]
 
     @property
     def phase(self) -> str:
-        """What it waits for while it runs, and else its status."""
+        """The message types that the saga instance waits for, separated by commas, or its status if it waits for nothing."""
         return ", ".join(sorted(set(self.awaited))) or self.status
 
     @property
     def is_closed(self) -> bool:
-        """Whether no message can change it any more."""
+        """Whether the saga instance has ended and all its steps are settled, so that no message can change it any more."""
         return self.stage in ("finished", "aborted") and not any(step.is_unsettled for step in self.steps)
 
     def deadlines(self) -> list[tuple[float, str]]:
         """Returns the time and the name of each deadline, the earliest first."""
         timed: list[Step | Wait] = [*self._awaited_steps, *self.waits]
-        return sorted((one.due_s, one.name) for one in timed if one.due_s is not None)
+        return sorted((pending.due_s, pending.name) for pending in timed if pending.due_s is not None)
 
     def alarm(self) -> Alarm | None:
         first = min(self._list_alarms(), default=None)
@@ -155,7 +157,7 @@ class Instance(Struct, frozen=True, omit_defaults=True):
 
 
 class Entry(Struct, frozen=True, omit_defaults=True, gc=False):
-    """One line of an instance's timeline. It has types and ids, and no content."""
+    """One line of a saga instance's timeline. It has message types and ids, but no content."""
 
     at_s: float
     what: str
@@ -167,14 +169,15 @@ class Entry(Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 def message_id(instance: str, name: str, role: Literal["do", "undo", "due"]) -> str:
-    """Returns the id of a step's command, undo or deadline. A reply repeats it, and so finds its instance and its step. It is
-    the same if a restored database handles its messages again in another order."""
+    """Returns the message id of a saga step's command, undo or deadline. A reply repeats this id, which identifies the instance
+    and the step. The id is the same even if a restored database handles its messages again in another order."""
     return f"{instance}.{digest_of(name)}.{role}"
 
 
 @lru_cache(maxsize=10_000)
 def digest_of(name: str) -> str:
-    """Returns the part of a message's id that names its step or wait. All instances of a saga use the same names."""
+    """Returns the part of a saga message's id that identifies its step or wait. Cached, since all instances of a saga use the
+    same names."""
     return sha256(name.encode()).hexdigest()[:12]
 
 

@@ -18,7 +18,8 @@ _SECOND = timedelta(seconds=1)
 
 
 class Schedule:
-    """Says when the job ``name`` runs. See ``Service.job`` for the parameters. Raises ConfigError."""
+    """Computes when the periodic job ``name`` runs. See ``Service.job`` for the parameters. Raises ConfigError for invalid
+    ones."""
 
     def __init__(
         self,
@@ -51,14 +52,14 @@ class Schedule:
         self._every_s = (every or _SECOND) // _SECOND
         self.text = f"every {every}" if cron is None else f"{cron} {timezone}"
         self.key = f"every {self._every_s}" if cron is None else f"{timezone} {' '.join(cron.split())}"
-        """Names the planned times in the database. Later releases read it."""
+        """Identifies this schedule in the database. Later releases parse it."""
         self._earlier: Schedule | None = None
         self._since_s = 0
         self.after(0)  # checks the expression
 
     def replacing(self, key: str | None, since_s: int) -> Schedule:
-        """Returns a schedule with the times of the schedule ``key`` up to ``since_s``, and with this one's times after that.
-        It has no earlier times if ``key`` is None, or needs a package or time zone that is no longer installed."""
+        """Returns a schedule that follows the previous schedule, identified by ``key``, up to ``since_s``, and this schedule
+        after that. It has no earlier times if ``key`` is None, or needs a package or time zone that is no longer installed."""
         joined = copy(self)
         joined._since_s = since_s
         if key is not None:
@@ -71,7 +72,7 @@ class Schedule:
         return joined
 
     def local(self, time_s: int) -> datetime:
-        """Returns a time in the job's time zone."""
+        """Converts a Unix time to a datetime in the job's time zone."""
         return datetime.fromtimestamp(time_s, self._zone)
 
     def after(self, time_s: int) -> int:
@@ -86,13 +87,17 @@ class Schedule:
             from cronsim import CronSim, CronSimError
         except ImportError as error:
             raise MissingExtra("job(cron=...)", "cron") from error
-        try:  # in an hour that the clocks repeat, the first answer can lie in the past
-            return next(int(one.timestamp()) for one in CronSim(self._cron, self.local(time_s)) if one.timestamp() > time_s)
+        # When daylight saving time ends and an hour repeats, the first time that CronSim yields can lie in the past.
+        try:
+            return next(
+                int(planned.timestamp()) for planned in CronSim(self._cron, self.local(time_s)) if planned.timestamp() > time_s
+            )
         except (CronSimError, StopIteration) as error:
             raise ConfigError(f"job {self._name}: correct cron={self._cron!r}: {str(error) or 'it is never due'}") from error
 
     def due(self, last_s: int, now_s: int) -> int | None:
-        """Returns the planned time to run now, of those after ``last_s``; None if there is none."""
+        """Returns which planned time after ``last_s`` the job should run now, by its policy for missed runs, or None if none is
+        due."""
         if (first_s := self.after(last_s)) > now_s:
             return None
         if self._missed == "all":

@@ -10,7 +10,8 @@ __all__ = ["check_function"]
 
 
 def check_function(what: str, function: object, *parameters: str, may_be_async: bool = False) -> None:
-    """Raises ConfigError unless a call with ``parameters`` would run the function. ``what`` names its kind for the message.
+    """Raises ConfigError unless calling the user's ``function`` with ``parameters`` would run its code. ``what`` describes the
+    function in the error message.
 
     Only the outermost signature counts, since a decorator may supply arguments, or run a coroutine itself.
     """

@@ -1,4 +1,4 @@
-"""Parses PostgreSQL's snapshots (text ``xmin:xmax:xip,xip``; manual, 9.27.10) and tells which transactions they see."""
+"""Parses PostgreSQL snapshots (text ``xmin:xmax:xip,xip``; manual, 9.27.10) and determines which transactions they see."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ __all__ = ["Snapshot", "covers"]
 
 
 class Snapshot(NamedTuple):
-    """Sees a transaction if its id is below ``xmax`` and not in ``running``."""
+    """A PostgreSQL snapshot. It sees a transaction whose id is below ``xmax`` and not in ``running``."""
 
     xmin: int
     xmax: int
@@ -20,7 +20,7 @@ class Snapshot(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Parses a snapshot. Raises ValueError if the text is none."""
+        """Parses a snapshot in PostgreSQL's form ``xmin:xmax:xip,xip``. Raises ValueError for any other text."""
         xmin, xmax, running = text.split(":")
         return cls(int(xmin), int(xmax), frozenset(int(xid) for xid in running.split(",") if xid))
 
@@ -45,7 +45,8 @@ class Snapshot(NamedTuple):
 
 
 def covers(streams: Sequence[Stream]) -> Callable[[int, int, bytes | None], bool]:
-    """Returns a function of (seq, xid, key) that tells whether these streams have passed that row of the outbox."""
+    """Returns a function of (seq, xid, key) that says whether the cursors of these streams have already passed that outbox
+    row."""
     cursors = [(stream.lanes, stream.hwm, Snapshot.parse(stream.snapshot)) for stream in streams]
     newest = max((snapshot.xmax for _, _, snapshot in cursors), default=0)
     highest = max((hwm for _, hwm, _ in cursors), default=0)
@@ -53,7 +54,7 @@ def covers(streams: Sequence[Stream]) -> Callable[[int, int, bytes | None], bool
     def covered(seq: int, xid: int, key: bytes | None) -> bool:
         if seq > highest or xid >= newest:  # true for nearly every row, and saves computing its lane
             return False
-        mine = 1 << (lane(key) if key is not None else seq % LANES)
-        return any(seq <= hwm and snapshot.sees(xid) for lanes, hwm, snapshot in cursors if lanes & mine)
+        lane_bit = 1 << (lane(key) if key is not None else seq % LANES)
+        return any(seq <= hwm and snapshot.sees(xid) for lanes, hwm, snapshot in cursors if lanes & lane_bit)
 
     return covered

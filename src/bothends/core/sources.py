@@ -1,7 +1,7 @@
 """Decides whether a relay reads PostgreSQL's write-ahead log or polls the outbox table.
 
-The stored position is a promise: every event whose transaction committed before it is done. If the slot is ahead of that
-position, another client has moved the slot.
+The stored position guarantees that every event whose transaction committed before it is done. If the replication slot is ahead
+of that position, another client has moved the slot.
 """
 
 from __future__ import annotations
@@ -43,6 +43,8 @@ ON_THE_WAY = frozenset({"", BEGINS, TAKES_OVER, STANDS_BY, SEAM, LEAD})
 
 
 class Slot(NamedTuple):
+    """The state of the relay's PostgreSQL replication slot."""
+
     here: bool
     """Whether the slot belongs to this database and to the plugin pgoutput."""
     confirmed: int
@@ -54,6 +56,8 @@ class Slot(NamedTuple):
 
 
 class Facts(NamedTuple):
+    """What the server, the replication slot and the stored position say about whether a relay can read the write-ahead log."""
+
     version: int
     logical: bool
     recovering: bool
@@ -76,14 +80,19 @@ SourceAction = Literal["poll", "create", "recreate", "resume"]
 
 
 class Plan(NamedTuple):
+    """Whether a relay polls the outbox, or creates, recreates or resumes its replication slot."""
+
     action: SourceAction
     reason: str
     """Why the relay polls, or what is wrong with the slot. With ``resume``: why events before the slot are lost."""
 
 
 def plan(facts: Facts, *, keeps: bool, messages: bool) -> Plan:
-    """Decides what to do. With ``keeps`` a slot outlives its relay, so an existing one may be resumed. With ``messages``
-    events are in the slot alone, so a readable one is always resumed, wherever it begins."""
+    """Decides whether a relay polls the outbox, or creates, recreates or resumes a replication slot.
+
+    With ``keeps``, a slot outlives its relay, so an existing slot may be resumed. With ``messages``, events exist only in the
+    write-ahead log, so a readable slot is always resumed, wherever it begins.
+    """
     obstacles = {
         "the server is a stand-by": facts.recovering,
         "the server is older than PostgreSQL 14": facts.version < SERVER_MIN,
@@ -92,8 +101,8 @@ def plan(facts: Facts, *, keeps: bool, messages: bool) -> Plan:
         "another relay of this outbox was told to read elsewhere": facts.pollers,
         "no WAL sender is free (max_wal_senders)": facts.senders_free < 1,
     }
-    for reason, found in obstacles.items():
-        if found:
+    for reason, applies in obstacles.items():
+        if applies:
             return Plan("poll", reason)
     slot = facts.slot if keeps else None
     if slot is None:

@@ -1,4 +1,5 @@
-"""Remembers where the rows of large late transactions lie in the outbox, so that each page reads only its own."""
+"""Remembers where the rows of large, late-committing transactions lie in the outbox, so that each page reads only its own
+rows."""
 
 from __future__ import annotations
 
@@ -9,13 +10,14 @@ from itertools import accumulate
 __all__ = ["SPANS_MAX", "SPAN_WIDTH", "Spans"]
 
 SPAN_WIDTH = 64
-"""Most sequence numbers of one span. So many rows are read at worst for one late row."""
+"""The most sequence numbers in one span. At worst, this many rows are read to find one late row."""
 SPANS_MAX = 100_000
 """Most spans that are looked up at once. The rest is looked up when these are read."""
 
 
 class Spans:
-    """Ranges of sequence numbers, in their order, each given as (first, last, late rows in it). Never changes."""
+    """The ranges of outbox sequence numbers that contain rows of late-committing transactions. Each range is given as (first,
+    last, number of late rows), in ascending order. Immutable."""
 
     def __init__(self, spans: Sequence[tuple[int, int, int]]) -> None:
         self._firsts = [first for first, _, _ in spans]
@@ -24,11 +26,13 @@ class Spans:
         self._whole = len(spans) < SPANS_MAX
 
     def reach(self, after: int) -> bool:
-        """Returns whether these tell where the next rows behind ``after`` are, or that there are none."""
+        """Returns whether these spans are enough to locate the next late rows after the sequence number ``after``, or to show
+        that there are none. If not, further spans must be looked up."""
         return self._whole or after < self._lasts[-1]
 
     def page(self, after: int, rows: int) -> tuple[list[tuple[int, int]], bool]:
-        """Returns the ranges with the next ``rows`` late rows behind ``after``, and whether no late row lies beyond them."""
+        """Returns the ranges of sequence numbers that contain the next ``rows`` late rows after ``after``, and whether those
+        are the last late rows."""
         begin = bisect_right(self._lasts, after)
         untouched = bisect_right(self._firsts, after)
         end = min(bisect_left(self._before, self._before[untouched] + rows), len(self._lasts))

@@ -1,4 +1,4 @@
-"""Describes the call of a handler in its start marker, and decides which markers stand for a run that is going on."""
+"""Describes a handler call in its start marker, and decides which markers stand for a run that is still in progress."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LONG_S = 1.0
 
 
 class Call(NamedTuple):
-    """One call of a handler, by its first message."""
+    """The description of a handler call that is stored in its start marker. A batch is identified by its first message."""
 
     source: str
     id: str
@@ -23,15 +23,17 @@ class Call(NamedTuple):
     messages: int = 1
     """More than one for a batch handler."""
     after_s: float = 0.0
-    """Seconds between its start marker and its beginning. So its age needs no clock but the database's."""
+    """Seconds from writing the start marker until the call began. So the call's age can be computed from the database's clock
+    alone."""
 
     def encoded(self) -> str:
-        """Returns ASCII, whatever the message has."""
+        """Encodes the call as JSON that is pure ASCII, whatever characters the message has."""
         return json.dumps([*self[:3], None if self.key is None else self.key.decode("latin-1"), *self[4:]])
 
     @classmethod
     def decoded(cls, text: str) -> Call | None:
-        """Returns None for the empty text. Later releases may append fields."""
+        """Parses the result of ``encoded``, or returns None for an empty text. Ignores extra fields, which later releases may
+        append."""
         if not text:
             return None
         source, id, name, key, attempt, messages, after_s, *_ = json.loads(text)
@@ -39,20 +41,22 @@ class Call(NamedTuple):
 
 
 class Handled(enum.IntEnum):
-    """What the inbox says of all messages of a start marker."""
+    """Whether the inbox shows all messages of a start marker as processed, and if so, whether before or after the marker was
+    written."""
 
     NO = 0
     BEFORE = 1
-    """They were processed before the marker was written. Few of these run again, such as a redriven conflict."""
+    """The messages were processed before the marker was written. Few such messages run again, such as a redriven conflict."""
     SINCE = 2
 
 
 def goes_on(*, worker_lives: bool | None, names_call: bool, handled: Handled | None, age_s: float, longest_s: float) -> bool:
-    """Returns whether a start marker stands for a run. ``handled`` is None without an inbox, and ``longest_s`` is the time
-    after which no worker waits for a run.
+    """Returns whether a start marker stands for a handler run that is still in progress. ``handled`` is None without an inbox,
+    and ``longest_s`` is the time after which no worker waits for a run.
 
-    A dead worker leaves its markers behind. So does a live one that has lost its connection before it learned a marker's
-    number. What cannot be told from those counts until ``longest_s``. Any other run counts however long it takes."""
+    A dead worker leaves its markers behind. So does a live worker that lost its connection before it learned a marker's number.
+    A marker that might be such a leftover counts until ``longest_s``. Any other run counts however long it takes.
+    """
     if worker_lives is False or handled is Handled.SINCE:
         return False
     return age_s <= longest_s or (worker_lives is True and names_call and handled is Handled.NO)

@@ -7,12 +7,12 @@ A message (its inbox row):
     (none), PARKED ── given up ───────────────▶ DEAD ── redriven ─────────────▶ PARKED
     DEAD ── discarded ────────────────────────▶ DISCARDED ── redriven ────────▶ PARKED
 
-A key (its row in ``blocked_keys``; no row: the key flows):
+A key (its row in ``blocked_keys``; a key without a row is not blocked). The *head* is the key's oldest parked message.
 
     (none) ── head failed ──▶ RETRYING ── nothing left ──▶ (none)
     (none), RETRYING ── head has a newer version ──▶ SCHEMA ── worker knows it ──▶ RETRYING
     (none), RETRYING ── an earlier version of the entity is missing ──▶ GAP ── it is handled ──▶ RETRYING
-    (none), RETRYING ── head must wait, at no attempt ──▶ WAITING ── head failed ──▶ RETRYING
+    (none), RETRYING ── head must wait, without using a retry ──▶ WAITING ── head failed ──▶ RETRYING
     RETRYING, SCHEMA ── head dead, policy ``hold`` ──▶ HELD ── operator: retry, skip, replace ──▶ RETRYING
 """
 
@@ -24,7 +24,7 @@ __all__ = ["InboxState", "KeyState", "Outcome"]
 
 
 class Outcome(enum.Enum):
-    """The outcome of one delivery."""
+    """The outcome of delivering one message to a consumer."""
 
     PROCESSED = "processed"
     DUPLICATE = "duplicate"
@@ -35,7 +35,7 @@ class Outcome(enum.Enum):
 
 
 class InboxState(enum.Enum):
-    """``inbox.state``, stored as one character."""
+    """The state of a message in a consumer's inbox, stored as one character in ``inbox.state``."""
 
     PROCESSED = "p"
     PARKED = "k"
@@ -44,7 +44,7 @@ class InboxState(enum.Enum):
 
 
 class KeyState(enum.Enum):
-    """The values of ``blocked_keys.state``."""
+    """Why a key's messages are blocked in a consumer, as stored in ``blocked_keys.state``."""
 
     RETRYING = "retrying"
     HELD = "held"

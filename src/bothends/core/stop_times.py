@@ -1,4 +1,5 @@
-"""Divides the time of a stop. Runs that have begun get all of ``stop_timeout_s``, and the rest comes after it."""
+"""Divides up the time of a graceful shutdown. Runs in progress get all of ``stop_timeout_s``, and the clean-up comes after
+it."""
 
 from __future__ import annotations
 
@@ -9,10 +10,11 @@ _LEAVE_S = 1.0
 
 
 def rollback_s(stop_timeout_s: float) -> float:
-    """Returns the seconds in which a worker rolls back the runs that have not finished in time."""
+    """Returns the seconds that a stopping worker gets to roll back the runs that did not finish within ``stop_timeout_s``."""
     return min(2.0, stop_timeout_s / 4)
 
 
 def whole_stop_s(stop_timeout_s: float) -> float:
-    """Returns the seconds after which nobody waits for a stopping worker any more."""
+    """Returns the total seconds to wait for a worker's shutdown: finishing runs, rolling back the rest, and leaving the
+    group."""
     return stop_timeout_s + rollback_s(stop_timeout_s) + _LEAVE_S

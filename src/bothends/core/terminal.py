@@ -1,4 +1,4 @@
-"""Keeps text from messages from steering a terminal."""
+"""Escapes control characters in text from messages, so that it cannot control a terminal."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ import re
 __all__ = ["inert"]
 
 _ACTIVE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
-"""Control characters but tab and line feed, those that reorder the rest of a line, and halves that cannot be encoded."""
+"""Control characters except tab and line feed, characters that reorder the rest of a line, and surrogates, which cannot be
+encoded."""
 
 
 def inert(text: str) -> str:
     r"""Returns ``text`` with each character that a terminal would act on written as in Python: ``\x1b``."""
-    return _ACTIVE.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
+    return _ACTIVE.sub(lambda match: match[0].encode("unicode_escape").decode(), text)

@@ -14,7 +14,8 @@ from typing import Any, TypeAlias
 __all__ = ["Suspension", "empty_context"]
 
 Suspension: TypeAlias = Callable[[Callable[[], None]], None]
-"""Is yielded by a generator that needs no thread for a while. It takes a function, which is called when it needs one again."""
+"""What a generator yields when it needs no thread for a while. It is called with a callback, which it calls when the generator
+needs a thread again."""
 
 
 def empty_context() -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Writes times for people and envelopes, and says which can be believed."""
+"""Formats and parses times for people and envelopes, and rejects implausible ones."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ _SET_BACK_S = 366 * 86_400.0
 
 
 def believable(unix_s: float, now_s: float) -> float:
-    """Returns a stored time of the past, or 0 if no clock can have shown it, even one that was set back since."""
+    """Returns a stored past time if it is plausible, and otherwise 0. It may be up to a year ahead of ``now_s``, since the
+    clock may have been set back."""
     return unix_s if 0 <= unix_s <= now_s + _SET_BACK_S else 0.0
 
 
@@ -26,6 +27,6 @@ def unix_of(text: str) -> float | None:
 
 
 def rfc3339(unix_s: float, *, up: bool = False) -> str:
-    """Returns a time in UTC, rounded down or ``up`` to the millisecond."""
+    """Formats a Unix time as RFC 3339 in UTC, rounded down to the millisecond, or up with ``up``."""
     at = datetime.fromtimestamp(unix_s, UTC)
     return (at + timedelta(microseconds=999) if up else at).isoformat(timespec="milliseconds").replace("+00:00", "Z")

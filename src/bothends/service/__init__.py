@@ -119,17 +119,18 @@ class Consumer:
     fed_by_service: bool = False
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
     find_cancelled: Callable[[AdminSteps, Sequence[Message]], Steps[dict[tuple[str, str], Handler]]] | None = None
-    """Finds the messages that their sender has cancelled. Returns, by source and id, the handler that settles each."""
+    """Finds the messages that their sender has cancelled. Returns the handler that settles each of them, by source and id."""
     preload: Callable[[], None] | None = None
-    """Imports code that only its workers need. They call it at their start. Raises ConfigError."""
+    """Imports code that only this consumer's workers need. Workers call it when they start. Raises ConfigError."""
     bands: tuple[str, ...] = ()
-    """For such a queue, the topics of its priorities, the highest first. It reads all of them, or only the middle one."""
+    """For a queue of Django tasks, the topics of its priority bands, highest first. The consumer reads all of them, or only the
+    middle one."""
     makes_bands: bool = False
-    """Whether it reads them without being asked to, since its workers make their topics."""
+    """Whether the consumer reads all priority bands by default, because its workers create their topics."""
     ordered: bool = True
     late: Literal["dead", "run"] = "dead"
     limits: tuple[Limit, ...] = ()
-    """The limits of all its handlers."""
+    """The limits that apply to all its handlers."""
     on_dead_handlers: dict[str, Handler] = field(default_factory=dict)
     """The functions of ``on_dead``, by event type."""
     saga: Definition | None = None
@@ -138,12 +139,12 @@ class Consumer:
 
     @property
     def is_bare(self) -> bool:
-        """Whether it gets neither the service's middleware nor its sessions."""
+        """Whether this consumer's handlers run without the service's middleware and SQLAlchemy sessions."""
         return self.built_in or self.saga is not None
 
     @property
     def reads_bands(self) -> bool:
-        """Whether its topics are its ``bands``."""
+        """Whether this consumer reads the topics of all its priority ``bands``."""
         return self.declared_topics == self.bands != ()
 
     @property
@@ -158,8 +159,8 @@ class Consumer:
         a full name. ``own`` leaves out names of other services and prefixes.
         """
         before = f"{prefix}{self.service.name}."
-        found = [name for alias in self.aliases for name in (before + alias, alias)]
-        return [name for name in found if name.startswith(before)] if own else found
+        names = [name for alias in self.aliases for name in (before + alias, alias)]
+        return [name for name in names if name.startswith(before)] if own else names
 
     @property
     def is_async(self) -> bool:
@@ -178,16 +179,16 @@ class Consumer:
             return self.declared_topics
         if self.saga is not None:
             return self.saga.topics()
-        found: list[str] = []
+        topics: list[str] = []
         for handler in self.handlers.values():
             if handler.event.topic is None:
                 raise ConfigError(
                     f"consumer {self.name}: event {handler.event.type!r} declares no topic; "
                     f"give @event(topic=...) or consumer(topic=...)"
                 )
-            if handler.event.topic not in found:
-                found.append(handler.event.topic)
-        return tuple(found)
+            if handler.event.topic not in topics:
+                topics.append(handler.event.topic)
+        return tuple(topics)
 
     @overload
     def handle(
@@ -230,8 +231,8 @@ class Consumer:
             ConfigError: For a second handler of the same type, for sync and async handlers in one consumer, for more than one
                 of ``effects``, ``batch`` and ``pipeline``, for a class without ``@event``, and for a wrong limit.
         """
-        given: object = event
-        if not isinstance(given, type):
+        argument: object = event
+        if not isinstance(argument, type):
             named = getattr(event, "__qualname__", repr(event))
             raise ConfigError(f"{named}: consumer.handle takes the event's class; write @{self.short_name}.handle(TheEvent)")
         if effects and batch:
@@ -264,7 +265,8 @@ class Consumer:
         return build_on_dead_decorator(self, event)
 
     def check_versions(self) -> None:
-        """Raises ConfigError if the upcasters of a handled event have a gap, or it does not fit its codec. Workers call it."""
+        """Raises ConfigError if the upcasters of a handled event skip a version, or if an event does not fit its codec. Workers
+        call this method."""
         if self.saga is not None:
             self.saga.check()
         for handler in self.handlers.values():
@@ -380,7 +382,8 @@ class Service:
         self.redact = tuple(redact)
         self.consumers: dict[str, Consumer] = {}
         self.embedded: Callable[[], list[str]] | None = None
-        """Lists problems of the relay and the workers in this process. ``bothends.running`` sets it while they run."""
+        """Lists the problems of the relay and the workers in this process. ``bothends.running`` sets this function while they
+        run."""
         self.inbox = Inbox(self, schema)
         self.outbox = Outbox(
             service=name,
@@ -402,8 +405,8 @@ class Service:
         return f"Service({self.name!r})"
 
     def _broker_url(self) -> str | None:
-        """Returns the broker's URL, if this process can know it. One that only adds events needs none, and may have no right to
-        read its file."""
+        """Returns the broker's URL, or None if this process cannot read the setting. A process that only adds events needs no
+        broker URL, and may lack permission to read its file."""
         try:
             return broker_url(self.name, self.broker)
         except ConfigError as error:
@@ -672,7 +675,7 @@ class Service:
         if aliases and replies is None:
             raise ConfigError(f"saga {name}: open steps are answered in its old topic; write replies='SERVICE.OLD.replies'")
         definition = define(self.name, name, state, key, replies, accepts)
-        if definition.replies in (self.replies, *(one.own_topic for one in self.consumers.values())):
+        if definition.replies in (self.replies, *(other.own_topic for other in self.consumers.values())):
             raise ConfigError(f"saga {name}: {definition.replies} has the answers of others; give it a topic of its own")
         consumer = self.consumer(
             name, owner=owner, runbook=runbook, retry=retry, start=start, aliases=aliases, inbox_keep=inbox_keep, concurrency=1
@@ -701,7 +704,7 @@ def check_receivers(services: Sequence[Service]) -> None:
     check_limits_agree(consumers)
     for first in consumers:
         for command in first.commands:
-            if others := [one.name for one in consumers if one is not first and command in one.commands]:
+            if others := [other.name for other in consumers if other is not first and command in other.commands]:
                 raise ConfigError(
                     f"{first.name} and {others[0]} both handle the command {command!r}, so it would be carried out twice; keep "
                     f"one handler, and let it emit an event for the other"

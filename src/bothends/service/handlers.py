@@ -1,4 +1,4 @@
-"""Makes a handler of the user's function: reads its signature, and refuses one that a worker could not call."""
+"""Turns a user's function into a handler: reads its signature, and refuses a function that a worker could not call."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ TASK_TIMEOUT_S = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Handler:
-    """One handler of a consumer, with the event type that it handles."""
+    """A handler function of a consumer, with the event type that it handles and its options."""
 
     event: EventType
     function: Callable[..., Any]
@@ -55,26 +55,26 @@ class Handler:
     batch: bool = False
     """Whether the function takes a list of events."""
     pipeline: bool = False
-    """Whether its writes may be sent after it has returned."""
+    """Whether the handler's writes may be sent to the database after it has returned."""
     refine: Callable[[Any, Message], Handler] | None = None
     """Returns the handler for one decoded event, with its own ``effects``, ``retry`` and ``timeout_s``. Raises Undecodable."""
     variants: tuple[Handler, ...] = ()
     """The results of ``refine`` that are known beforehand."""
     retry: Retry | None = None
     timeout_s: float | None = None
-    """These two replace the consumer's, whose ``timeout_s`` must be the longest."""
+    """If set, ``retry`` and ``timeout_s`` replace those of the consumer, whose ``timeout_s`` must be the longest."""
     after_dead: Callable[[Store, Message, Failure], None] | None = None
-    """A worker calls it when it has committed a dead letter of this handler. It must neither wait nor raise."""
+    """A callback that a worker calls after it has committed a dead letter of this handler. It must neither block nor raise."""
     limits: tuple[Limit, ...] = ()
-    """Its limits, besides those of its consumer."""
+    """The handler's own limits, in addition to those of its consumer."""
     read_value: Callable[[Any, Message, By], object] = read_field
-    """Returns an event's value of a limit's ``by``."""
+    """Returns the value that a limit's ``by`` selects from an event."""
     skips_run: bool = False
-    """Whether it replaces the handler of a message that needs no run. It passes no gate and no middleware."""
+    """Whether this is a stand-in for the handler of a message that needs no run. It bypasses all gates and middleware."""
     takes_event: bool = True
     """False for a job without parameters."""
     skips_on_dead: bool = False
-    """Whether the ``on_dead`` function of its event type does not apply to it."""
+    """Whether the ``on_dead`` function of the event type is skipped for this handler's dead letters."""
 
     @property
     def name(self) -> str:
@@ -88,16 +88,16 @@ def name_of(function: Callable[..., Any]) -> str:
 
 
 def gives_coroutines(function: Any, *, declared: bool = False) -> bool:
-    """Returns whether calling ``function`` gives a coroutine.
+    """Returns whether calling ``function`` returns a coroutine.
 
-    Sees through decorators with ``functools.wraps``, partials and objects with ``__call__``. A decorator that runs the
-    coroutine itself gives none, unless the function is ``declared`` to be asynchronous.
+    Looks through decorators that use ``functools.wraps``, partials, and objects with ``__call__``. A decorator that runs the
+    coroutine itself counts as synchronous, unless the function is ``declared`` to be asynchronous.
     """
     if inspect.iscoroutinefunction(function):
         return True
-    hidden = function.func if isinstance(function, functools.partial) else getattr(function, "__wrapped__", None)
-    if hidden is not None:
-        return gives_coroutines(hidden, declared=declared) and (declared or not runs_coroutines(function))
+    wrapped = function.func if isinstance(function, functools.partial) else getattr(function, "__wrapped__", None)
+    if wrapped is not None:
+        return gives_coroutines(wrapped, declared=declared) and (declared or not runs_coroutines(function))
     return not inspect.isroutine(function) and inspect.iscoroutinefunction(type(function).__call__)
 
 
@@ -121,7 +121,8 @@ def is_required(parameter: inspect.Parameter) -> bool:
 def refuse_uncallable(
     fn: Callable[..., object], parameters: Sequence[inspect.Parameter], *, batch: bool, first: str = "event"
 ) -> None:
-    """Raises ConfigError for a generator, and if the positional ``parameters`` are annotated as what they will not get."""
+    """Raises ConfigError if a handler is a generator, or if the annotations of its positional ``parameters`` show that it
+    expects other arguments than it will get."""
     called = name_of(fn)
     if parameters and _named(parameters[0].annotation) in _CONTEXTS:
         raise ConfigError(f"{called}: the {first} comes first; write def {called.rpartition('.')[2]}({first}, ctx)")
@@ -136,8 +137,8 @@ def refuse_uncallable(
 
 
 def is_async_handler(fn: Callable[..., object], parameters: Sequence[inspect.Parameter]) -> bool:
-    """Returns whether a worker must await the function. With a synchronous ctx, a decorator may wrap a coroutine function and
-    run it, so only the decorated function counts."""
+    """Returns whether a worker must await the handler ``fn``. If its ``ctx`` is annotated as synchronous, a decorator may wrap
+    a coroutine function and run it, so only the outermost function counts."""
     context = _name_context(parameters)
     if context in ("Context", "BatchContext"):
         return inspect.iscoroutinefunction(fn)
@@ -145,7 +146,7 @@ def is_async_handler(fn: Callable[..., object], parameters: Sequence[inspect.Par
 
 
 class _Registers(Protocol):
-    """The consumer to which a decorator gives its handler."""
+    """The consumer with which a decorator registers its handler."""
 
     def _register(self, handler: Handler) -> None: ...
 
@@ -177,13 +178,13 @@ class HandlerDecorator(Generic[E]):
         def __call__(self, fn: Callable[[E], R], /) -> Callable[[E], R]: ...
 
     def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
-        every = inspect.signature(fn).parameters.values()
-        parameters = [p for p in every if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+        all_parameters = inspect.signature(fn).parameters.values()
+        parameters = [p for p in all_parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
         required = list(filter(is_required, parameters))  # a dependency injector may supply keyword-only arguments
         called = name_of(fn)
         is_job = self._event is JobRun
         first = "run" if is_job else "events" if self._batch else "event"
-        if not (parameters or (is_job and not every)) or any(p not in parameters[:2] for p in required):
+        if not (parameters or (is_job and not all_parameters)) or any(p not in parameters[:2] for p in required):
             takes = "a job takes ()," if is_job else "a handler takes"
             raise ConfigError(f"{called}: {takes} ({first}) or ({first}, ctx)")
         refuse_uncallable(fn, parameters, batch=self._batch, first="run" if is_job else "event")

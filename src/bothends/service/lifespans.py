@@ -17,13 +17,14 @@ Lifespan: TypeAlias = Callable[[], AbstractAsyncContextManager[Any] | AbstractCo
 
 
 def call_lifespan(lifespan: Lifespan, *, in_thread: bool = False) -> AbstractAsyncContextManager[Any]:
-    """Returns the context manager to enter. A synchronous one runs on the caller's thread, or with ``in_thread`` on its own.
-    Raises ConfigError if the function needs arguments, or returns no context manager."""
+    """Calls a service's ``lifespan`` function, and returns its result as an asynchronous context manager. A synchronous manager
+    runs on the caller's thread, or with ``in_thread`` on a separate thread. Raises ConfigError if the function needs arguments,
+    or returns no context manager."""
     try:
         manager: object = lifespan()
     except TypeError:
         parameters = inspect.signature(lifespan).parameters.values()
-        if not any(one.default is one.empty and one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD) for one in parameters):
+        if not any(p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD) for p in parameters):
             raise
         raise ConfigError(f"the lifespan {name_of(lifespan)} cannot be called: a lifespan takes no parameters") from None
     if isinstance(manager, AbstractAsyncContextManager):
@@ -40,8 +41,9 @@ def call_lifespan(lifespan: Lifespan, *, in_thread: bool = False) -> AbstractAsy
 
 @asynccontextmanager
 async def _in_thread(manager: AbstractContextManager[Any]) -> AsyncIterator[Any]:
-    """Enters and exits on one thread, as SQLite's connections require, and outside the event loop, as Django's ORM does."""
-    import asyncio  # not at the top: a supervisor must start without it
+    """Enters and exits a synchronous context manager on one dedicated thread. SQLite connections must stay on one thread, and
+    Django's ORM must run outside the event loop."""
+    import asyncio  # Imported here, because a supervisor must start without asyncio.
     from concurrent.futures import ThreadPoolExecutor
 
     loop, context = asyncio.get_running_loop(), copy_context()
@@ -58,7 +60,8 @@ async def _in_thread(manager: AbstractContextManager[Any]) -> AsyncIterator[Any]
 
 
 class _Inline(AbstractAsyncContextManager[Any]):
-    """Does its work when a method is called, not when it is awaited, so that a synchronous test runs it outside of any loop."""
+    """Wraps a synchronous context manager as an asynchronous one. It enters and exits when the method is called, not when it is
+    awaited, so that a synchronous test can run it outside an event loop."""
 
     def __init__(self, manager: AbstractContextManager[Any]) -> None:
         self._manager = manager

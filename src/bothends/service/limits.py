@@ -1,4 +1,4 @@
-"""Finds the limits of a consumer, and refuses those that could not work."""
+"""Collects a consumer's rate and concurrency limits, and refuses those that could not work."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Limited(Protocol):
 
 
 def _list_handlers(consumer: Limited) -> list[Handler]:
-    return [one for handler in consumer.handlers.values() for one in handler.variants or (handler,)]
+    return [variant for handler in consumer.handlers.values() for variant in handler.variants or (handler,)]
 
 
 def _list_limits(consumer: Limited) -> Iterator[Limit]:
@@ -53,7 +53,8 @@ def pacing_limits(consumer: Limited) -> set[str]:
 
 
 def check_limits_of_handler(consumer: Limited, handler: Handler) -> None:
-    """Raises ConfigError if the handler's messages could not wait, or lack a field."""
+    """Raises ConfigError if a limit is combined with ``at_most_once``, under which messages cannot wait, or if the ``by`` of a
+    limit or of the retry policy does not fit the handler's event."""
     if isinstance(by := consumer.retry.by, str) and not has_attribute(handler.event, by):
         raise ConfigError(
             f"consumer {consumer.name}: Retry(by={by!r}) is no attribute of {handler.event.cls.__qualname__}; correct it, "
@@ -73,14 +74,15 @@ def check_limits_of_handler(consumer: Limited, handler: Handler) -> None:
 
 
 def check_limits_agree(consumers: Iterable[Limited]) -> None:
-    """Raises ConfigError if two limits of one name differ in more than where they read their value."""
+    """Raises ConfigError if two limits have the same name, but differ in rate, in ``running``, or in whether they have a
+    ``by``."""
     first: dict[str, tuple[str, str]] = {}
     for consumer in consumers:
         for limit in _list_limits(consumer):
-            said = Bounds(limit.rate, limit.running).describe() + ("" if limit.by is None else " for each value")
-            other, other_said = first.setdefault(limit.name, (consumer.name, said))
-            if said != other_said:
+            text = Bounds(limit.rate, limit.running).describe() + ("" if limit.by is None else " for each value")
+            other, other_text = first.setdefault(limit.name, (consumer.name, text))
+            if text != other_text:
                 raise ConfigError(
-                    f"the limit {limit.name} is {other_said} at {other}, and {said} at {consumer.name}; declare it once and "
+                    f"the limit {limit.name} is {other_text} at {other}, and {text} at {consumer.name}; declare it once and "
                     "use it in both places, or give each a name of its own"
                 )

@@ -1,4 +1,4 @@
-"""Declares the function that runs in the transaction of a dead letter."""
+"""Registers ``on_dead`` functions, which run in the transaction that stores a dead letter."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class HandlerFailure:
 
 
 class _Declares(Protocol):
-    """The attributes of a ``Consumer`` that the declaration uses."""
+    """The attributes of a ``Consumer`` that are needed to register an ``on_dead`` function."""
 
     short_name: str
     handlers: dict[str, Handler]
@@ -52,8 +52,8 @@ def build_on_dead_decorator(consumer: _Declares, event: object) -> Callable[[F],
         handler = _find_handler(consumer, event)
         called = name_of(function)
         parameters = _list_positional_parameters(function)
-        required = [one for one in inspect.signature(function).parameters.values() if is_required(one)]
-        if not parameters or any(one not in parameters[:_ARGUMENTS_MAX] for one in required):
+        required = [parameter for parameter in inspect.signature(function).parameters.values() if is_required(parameter)]
+        if not parameters or any(parameter not in parameters[:_ARGUMENTS_MAX] for parameter in required):
             raise ConfigError(f"{called}: an on_dead function takes (event), (event, ctx) or (event, ctx, failure)")
         refuse_uncallable(function, parameters, batch=False)
         if is_async_handler(function, parameters) != handler.is_async:
@@ -70,12 +70,13 @@ def build_on_dead_decorator(consumer: _Declares, event: object) -> Callable[[F],
 
 
 def count_arguments(function: Callable[..., object]) -> int:
-    """Returns how many of the event, the context and the failure a function takes."""
+    """Returns how many of the arguments (event, context, failure) an ``on_dead`` function takes."""
     return min(len(_list_positional_parameters(function)), _ARGUMENTS_MAX)
 
 
 def _find_handler(consumer: _Declares, event: type) -> Handler:
-    """Returns the handler to which a function for ``event`` belongs. Raises ConfigError if there is none, or it has one."""
+    """Returns the consumer's handler for ``event``, to which an ``on_dead`` function will belong. Raises ConfigError if there
+    is no such handler, or if it already has an ``on_dead`` function."""
     type_ = describe(event).type
     handler = consumer.handlers.get(type_)
     if handler is None:
@@ -95,4 +96,6 @@ def _find_handler(consumer: _Declares, event: type) -> Handler:
 
 def _list_positional_parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
     parameters = inspect.signature(function).parameters.values()
-    return [one for one in parameters if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
+    return [
+        parameter for parameter in parameters if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
+    ]

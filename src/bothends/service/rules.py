@@ -1,4 +1,4 @@
-"""Refuses a consumer whose options are out of range, or do not go with each other or with its handlers."""
+"""Validates a consumer's options: their ranges, and whether they are compatible with each other and with its handlers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ GAP_PATIENCE_MAX = timedelta(days=7)
 
 
 class Declared(Protocol):
-    """The attributes of a ``Consumer`` that the rules read."""
+    """The attributes of a ``Consumer`` that the validation functions read."""
 
     short_name: str
     declared_topics: tuple[str, ...] | None
@@ -53,7 +53,8 @@ class Declared(Protocol):
 
 
 def check_command(consumer: Declared, handler: Handler, service: str) -> None:
-    """Raises ConfigError if the consumer, of the service with this name, could not carry out this handler's command."""
+    """Raises ConfigError if ``consumer``, which belongs to ``service``, cannot handle this command: it names another receiver,
+    or the consumer could not run each command once and store its reply."""
     named = f"consumer {consumer.name} cannot handle the command {handler.event.type!r}"
     if handler.event.receiver not in (None, service):
         raise ConfigError(f"{named}, whose receiver is {handler.event.receiver}; let that service emit an event for this one")
@@ -75,7 +76,7 @@ def check_sequence(consumer: Declared, handler: Handler) -> None:
             f"consumer {name}: with gap='pass' on a queue, the outside call for an old version could end after "
             f"that for a newer one; use gap='wait', or emit an event and make the call in its handler"
         )
-    for other in (one.event for one in consumer.handlers.values() if one.event.sequence is not None):
+    for other in (existing.event for existing in consumer.handlers.values() if existing.event.sequence is not None):
         shared = consumer.declared_topics is not None or other.topic == event.topic
         if shared and isinstance(other.key, str) and isinstance(event.key, str) and other.key != event.key:
             raise ConfigError(
@@ -92,7 +93,7 @@ def whole(consumer: str, option: str, value: object) -> int:
 
 
 def names_of(given: str | Iterable[str]) -> tuple[str, ...]:
-    """Takes a single name for a list of one, and not for a list of letters."""
+    """Converts one name or an iterable of names to a tuple. A single string is one name, and is not split into letters."""
     return (given,) if isinstance(given, str) else tuple(given)
 
 
@@ -102,7 +103,8 @@ def check_retry(option: str, given: object) -> None:
 
 
 def check_functions(middleware: Iterable[Callable[..., Any]], **factories: object) -> tuple[Callable[..., Any], ...]:
-    """Returns a service's middleware. Raises ConfigError if it or one of the ``factories`` could not be called."""
+    """Returns a service's middleware as a tuple. Raises ConfigError if a middleware function or one of the ``factories`` could
+    not be called."""
     for name, factory in factories.items():
         if factory is not None and not callable(factory):
             raise ConfigError(f"{name} {factory!r:.80} is not a function; pass the function, not the result of calling it")
@@ -144,7 +146,8 @@ def check_keep(service: str, keep: object, *, debezium: bool) -> None:
 
 
 def check_queues(consumer: Declared, others: Iterable[Declared]) -> None:
-    """Raises ConfigError for what a queue cannot do, and for ``ordered=False`` without one."""
+    """Raises ConfigError if a consumer reads a ``queue:`` with options that queues do not support, shares that queue with
+    another consumer, or has ``ordered=False`` without a queue."""
     topics = consumer.declared_topics or ()
     name = consumer.name
     queues = [topic for topic in topics if queue_of(topic) is not None]

@@ -1,4 +1,5 @@
-"""Tells whether a consumer's inbox can show which events have come, and where it finds their manifests (ADR 56)."""
+"""Determines whether a consumer's inbox can show which events have arrived, and where the consumer finds their manifests (ADR
+56)."""
 
 from __future__ import annotations
 
@@ -9,7 +10,7 @@ __all__ = ["cannot_verify", "manifest_topics"]
 
 
 def cannot_verify(consumer: Consumer) -> str | None:
-    """Returns why the consumer's inbox cannot tell which events have come, or None."""
+    """Returns why the consumer's inbox cannot be used to detect lost events, or None if it can."""
     if not consumer.inbox or consumer.at_most_once:
         return f"it has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
     if consumer.format is not None:

@@ -1,2 +1,2 @@
-"""What ``Service.saga`` declares: a consumer whose handlers move instances. ``bothends.sagas`` has what works on them from
-above the engine: deadlines, the search, and the operators' verbs."""
+"""Implements ``Service.saga``: a consumer whose handlers advance saga instances. The parts that run above the engine are in
+``bothends.sagas``: deadlines, the search, and the operators' commands."""

@@ -1,4 +1,4 @@
-"""Holds what a saga has declared, and the three notices that its handlers can get besides messages."""
+"""Holds a saga's declaration, and the three notifications that its handlers can get besides messages."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ NOTICES = (StepFailed, TimedOut, AbortRequested)
 
 
 class StepType(NamedTuple):
-    """A command with the classes of its answers."""
+    """The declaration of a saga step: its command, and the reply classes that mean done or refused."""
 
     command: EventType
     done: tuple[type[Any], ...]
@@ -56,7 +56,8 @@ class StepType(NamedTuple):
 
 
 class Samples(NamedTuple):
-    """Messages of which one can come, once a message of the type ``after`` has been sent."""
+    """Sample messages for checking a saga, of which at most one arrives. If ``after`` is set, it arrives only after the saga
+    has sent a message of that type."""
 
     messages: tuple[object, ...]
     after: str | None
@@ -64,15 +65,17 @@ class Samples(NamedTuple):
 
 @dataclass(eq=False)
 class Definition:
+    """Everything that one saga has declared: its state, key, steps, handlers, samples and invariants."""
+
     name: str
     service: str
     state: EventType
     key: str | Callable[[Any], object]
     replies: str
-    """The topic of its answers and deadlines."""
+    """The topic of the saga's replies and deadlines."""
     accepts: Callable[[Any], bool] | None = None
     messages: dict[str, EventType] = field(default_factory=dict)
-    """Its events and answers, by type."""
+    """The saga's events and replies, by type."""
     steps: dict[str, StepType] = field(default_factory=dict)
     starts: dict[type[Any], Callable[[Any, Any], object]] = field(default_factory=dict)
     handlers: dict[type[Any], Callable[[Any, Any], object]] = field(default_factory=dict)
@@ -85,12 +88,13 @@ class Definition:
 
     @property
     def events(self) -> list[EventType]:
-        """The messages that are no answers."""
-        return [one for one in self.messages.values() if not self.is_answer(one.cls)]
+        """The event types that the saga handles, without the replies to its steps."""
+        return [message for message in self.messages.values() if not self.is_answer(message.cls)]
 
     def topics(self) -> tuple[str, ...]:
-        """Raises ConfigError for an event without a topic."""
-        found = {}
+        """Returns the topics that the saga reads: those of its events, and its reply topic. Raises ConfigError for an event
+        without a topic."""
+        topics = {}
         for event in self.events:
             if event.topic is None:
                 name = event.cls.__qualname__
@@ -98,23 +102,25 @@ class Definition:
                     f"saga {self.name}: {name} has no topic, and answers no step; give it @event(topic=...), or name it in "
                     f"saga.step(TheCommand, done=..., refused=...)"
                 )
-            found[event.topic] = True
-        return (*found, self.replies)
+            topics[event.topic] = True
+        return (*topics, self.replies)
 
     def check(self) -> None:
-        """Raises ConfigError for what only the whole declaration shows."""
+        """Validates the complete saga declaration. Raises ConfigError if an event has no topic, or if the state lacks an
+        upcaster."""
         self.topics()
         check_upcasters(self.state)
 
     def is_own(self, event: object) -> bool:
-        """Raises ConfigError if the filter returns no bool, since a forgotten ``return`` would drop every event."""
+        """Returns whether the saga's ``accepts`` filter lets ``event`` through. Raises ConfigError if the filter returns no
+        bool, since a forgotten ``return`` would drop every event."""
         result = True if self.accepts is None else self.accepts(event)
         if not isinstance(result, bool):
             raise ConfigError(f"saga {self.name}: accepts= has returned a {type(result).__qualname__}; return True or False")
         return result
 
     def key_of(self, event: object) -> str:
-        """Raises Permanent if the event names no instance."""
+        """Returns the key of the saga instance that ``event`` belongs to. Raises Permanent if the event has no valid key."""
         key = getattr(event, self.key, None) if isinstance(self.key, str) else self.key(event)
         if isinstance(key, bool) or not isinstance(key, str | int | UUID) or not is_name(str(key), KEY_BYTES_MAX):
             raise Permanent(

@@ -1,4 +1,4 @@
-"""Handles messages for a saga: locks their instances, moves them, and stores them with the outgoing messages."""
+"""Handles a saga's messages: locks their instances, advances them, and stores them together with the outgoing messages."""
 
 from __future__ import annotations
 
@@ -37,13 +37,14 @@ _log = logs.get("worker")
 
 @event("bothends-saga-deadline")
 class Deadline(Struct):
-    """Says that the time of a step or wait is over. The message's id names the instance."""
+    """The message that tells a saga instance that a step or wait has timed out. The message's id identifies the instance."""
 
     name: str
 
 
 class _Arrival(NamedTuple):
-    """An answer or a deadline names its instance by ``id``. An event names it by ``key``, and would give it this ``id``."""
+    """An incoming saga message and the instance that it is for. A reply or a deadline names the instance by ``id``. An event
+    names it by ``key``, and ``id`` is then the id that a new instance would get."""
 
     value: object
     message: Message
@@ -52,17 +53,20 @@ class _Arrival(NamedTuple):
 
 
 def request_of(message: Message) -> str:
-    """Returns the id that ties an answer or a deadline to its step."""
+    """Returns the id that ties a saga's reply or deadline message to its step."""
     return message.extensions.get("requestid", message.id)
 
 
 def handle(saga: Definition, values: Sequence[object], messages: Sequence[Message], scope: Any) -> list[str]:
-    """Several of the messages may belong to one instance. Returns a note for each that was ignored."""
+    """Applies a batch of messages to their saga instances, and stores the results. Several messages may belong to one instance.
+    Returns a note for each message that was ignored."""
     config = scope.runner.config
     texts = config.store.admin
     arrivals = list(_address(saga, values, messages, config.id_name))
-    by_id = scope.own(sagas.lock_by_ids(texts, config.number, {one.id for one in arrivals if one.key is None}))
-    by_key = scope.own(sagas.lock_or_add(texts, config.number, {one.key: one.id for one in arrivals if one.key is not None}))
+    by_id = scope.own(sagas.lock_by_ids(texts, config.number, {arrival.id for arrival in arrivals if arrival.key is None}))
+    by_key = scope.own(
+        sagas.lock_or_add(texts, config.number, {arrival.key: arrival.id for arrival in arrivals if arrival.key is not None})
+    )
     keys = {row.id: row.key for row in by_id}
     rows = {row.key: row for row in by_id + by_key}
     scope.delivery.may_quote(body for row in rows.values() for body in _list_stored(saga, row.record.instance))
@@ -79,26 +83,29 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
             signal = Due(value.name) if isinstance(value, Deadline) else _match_answer(saga, row, indexes, message, value)
         else:
             row = rows[key]
-            if row.record.instance.stage == "unstarted":  # so its start names it, in whatever order a replay reads the topics
+            # The start event must determine the instance's id, in whatever order a replay reads the topics.
+            if row.record.instance.stage == "unstarted":
                 row = rows[key] = row._replace(id=id)
                 row.record.correlation_id = message.correlation_id or message.id
             signal = Event(value)
         assert row is not None
         change = advance(saga, row.key, row.record.instance, signal, row.age_s, indexes[row.key])
         indexes[row.key] = change.index
-        if change.is_ignored and not change.handled:  # a start's note may be about an early event
+        # If a handler has run, the note may be about an early event, and not about this start event.
+        if change.is_ignored and not change.handled:
             ignored.append(change.note)
         if change.handled or change.note or change.instance != row.record.instance:
             _warn(change, message)
             changed[row.key] = row
-            for made in record_change(saga, row, change, message.id, partial(scope.make_row_for, message), unix_s):
-                scope._buffer_outbox_row(made)
+            for outbox_row in record_change(saga, row, change, message.id, partial(scope.make_row_for, message), unix_s):
+                scope._buffer_outbox_row(outbox_row)
     scope.own(sagas.save(texts, changed.values()))
     return ignored
 
 
 def _address(saga: Definition, values: Sequence[object], messages: Sequence[Message], consumer: str) -> Iterator[_Arrival]:
-    """Leaves out tombstones, answers that their sender has also published, and events that the saga does not accept."""
+    """Yields each message with the id or key of its saga instance. Leaves out tombstones, replies that their sender has also
+    published as events, and events that the saga does not accept."""
     for value, message in zip(values, messages, strict=True):
         if message.topic == saga.replies:
             yield _Arrival(value, message, None, instance_of(request_of(message)))
@@ -107,7 +114,8 @@ def _address(saga: Definition, values: Sequence[object], messages: Sequence[Mess
 
 
 def _list_stored(saga: Definition, instance: Instance) -> Iterator[bytes]:
-    """Yields all that an instance has stored and can give to a handler."""
+    """Yields the bodies that a saga instance has stored and can pass to a handler: its state, early events and open
+    commands."""
     if instance.state is not None:
         yield from list_readings(instance.state, saga.state)
     for early in instance.early:
@@ -130,7 +138,8 @@ def _warn(change: Change, message: Message) -> None:
 def _match_answer(
     saga: Definition, row: SagaRow | None, indexes: dict[str, StepIndex], message: Message, value: object
 ) -> Answer:
-    """After a restore an answer can come before its command is sent again, so one without a step is retried."""
+    """Finds the saga step that a reply belongs to. Raises Transient if there is none, so that the reply is retried: after a
+    database restore, a reply can arrive before its command is sent again."""
     request = request_of(message)
     digest = request.partition(".")[2].partition(".")[0]
     if row is not None and (place := indexes[row.key].by_digest.get(digest)) is not None:
@@ -153,28 +162,29 @@ def _match_answer(
 def record_change(
     saga: Definition, row: SagaRow, change: Change, cause: str, make_row: MakeRow, unix_s: float
 ) -> list[OutboxRow]:
-    """Changes the row's record, which the caller must save. Returns the rows for the outbox. ``cause`` is the message's id,
-    and ``unix_s`` the database's time."""
+    """Applies ``change`` to a saga instance's record, which the caller must save, and returns the outbox rows for its outgoing
+    messages. ``cause`` is the incoming message's id, and ``unix_s`` is the database's time."""
     record = row.record
-    made = [_make_outbox_row(saga, row, one, id, make_row, unix_s) for one, id in _with_ids(row.id, change.outgoing)]
-    sent = tuple(one.message.type for one in change.outgoing if one.role != "emit")
-    emitted = tuple(one.message.type for one in change.outgoing if one.role == "emit")
+    outbox_rows = [_make_outbox_row(saga, row, item, id, make_row, unix_s) for item, id in _with_ids(row.id, change.outgoing)]
+    sent = tuple(item.message.type for item in change.outgoing if item.role != "emit")
+    emitted = tuple(item.message.type for item in change.outgoing if item.role == "emit")
     record.instance = change.instance
     record.timeline.append(Entry(change.now_s, change.what, cause, change.phase, sent, emitted, change.note))
     del record.timeline[1 : -(TIMELINE_MAX - 1)]
-    return made
+    return outbox_rows
 
 
 def _with_ids(instance: str, outgoing: Sequence[Outgoing]) -> Iterator[tuple[Outgoing, str | None]]:
-    """Adds the ids that must not follow from the incoming message, which has a new one after a restore."""
+    """Pairs each outgoing saga message with an id that is derived from the instance, or with None to use the default. The
+    default comes from the incoming message, whose id changes after a database restore."""
     counts = Counter[tuple[str, str]]()
-    for one in outgoing:
-        if one.role == "emit":
-            kind = one.cause, one.message.type
-            yield one, saga_event_id(instance, *kind, counts[kind]) if one.cause else None
-            counts[kind] += 1
+    for item in outgoing:
+        if item.role == "emit":
+            cause_and_type = item.cause, item.message.type
+            yield item, saga_event_id(instance, *cause_and_type, counts[cause_and_type]) if item.cause else None
+            counts[cause_and_type] += 1
         else:
-            yield one, message_id(instance, one.step, one.role)
+            yield item, message_id(instance, item.step, item.role)
 
 
 def _make_outbox_row(
@@ -183,10 +193,10 @@ def _make_outbox_row(
     packed = outgoing.message
     options = {name: getattr(packed, name) for name in ("type", "version", "topic", "key", "headers", "content_type")}
     options["correlation_id"] = row.record.correlation_id
-    made = make_row(packed.body, options if id is None else options | {"derived_id": id})
+    outbox_row = make_row(packed.body, options if id is None else options | {"derived_id": id})
     if outgoing.role == "emit":
-        return replace(made, strict=packed.strict)
-    headers = [*made.headers, (REPLY_TO, saga.replies.encode())]
+        return replace(outbox_row, strict=packed.strict)
+    headers = [*outbox_row.headers, (REPLY_TO, saga.replies.encode())]
     if outgoing.withdraw_in_s is not None:
         headers.append((WITHDRAW_AFTER, rfc3339(unix_s + outgoing.withdraw_in_s, up=True).encode()))
-    return replace(made, headers=headers)
+    return replace(outbox_row, headers=headers)

@@ -1,4 +1,5 @@
-"""Moves an instance by one signal. It is pure, so workers, operators' commands and the search all run this code."""
+"""Advances a saga instance by one input: an event, a reply, a deadline or an abort. It is pure, so workers, operators' commands
+and the search all run this code."""
 
 from __future__ import annotations
 
@@ -30,11 +31,13 @@ _UNKNOWN = (*DOUBTFUL_REASONS, "transaction_ended", "conflict", "erased")
 
 
 class Event(NamedTuple):
+    """An incoming event, as an input to a saga instance."""
+
     value: object
 
 
 class Answer(NamedTuple):
-    """The reply to a step's command, or to its undo. It may be a ``Failed``."""
+    """The reply to a saga step's command, or to its undo. ``value`` may be a ``FailureReply``."""
 
     step: Step
     value: object
@@ -42,6 +45,8 @@ class Answer(NamedTuple):
 
 
 class Due(NamedTuple):
+    """The deadline of the saga step or wait ``name`` has passed."""
+
     name: str
 
 
@@ -51,8 +56,11 @@ Signal = Event | Answer | Due | AbortRequested
 def advance(
     saga: Definition, key: str, instance: Instance, signal: Signal, now_s: float = 0.0, index: StepIndex | None = None
 ) -> Change:
-    """Raises what a handler raises. A copy of an answer or deadline changes nothing, and leaves no note. ``index`` is that of
-    the instance's previous change, and is modified."""
+    """Applies one signal (event, reply, deadline or abort) to a saga instance, and returns the resulting change.
+
+    Errors of the saga's handlers pass through. A duplicate reply or deadline changes nothing, and leaves no note. ``index`` is
+    the step index from the instance's previous change, and is modified.
+    """
     change = Change(key, now_s, instance, index or StepIndex(instance.steps))
     match signal:
         case Event(value):
@@ -60,8 +68,12 @@ def advance(
             change.what = describe(type(value)).type
         case Answer(step, value, is_of_undo):
             change.step = step.name
-            change.what = f"{'undo of ' * is_of_undo}{step.name}: {_describe_answer(value)}"
-            (_take_answer_to_undo if is_of_undo else _take_answer)(saga, change, step, value)
+            prefix = "undo of " if is_of_undo else ""
+            change.what = f"{prefix}{step.name}: {_describe_answer(value)}"
+            if is_of_undo:
+                _take_answer_to_undo(saga, change, step, value)
+            else:
+                _take_answer(saga, change, step, value)
         case Due(name):
             _time_out(saga, change, name)
         case AbortRequested():
@@ -118,7 +130,8 @@ def _take_event(saga: Definition, change: Change, event: object) -> None:
 
 
 def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -> None:
-    if step.status == "refused" and _is_carried_out(saga, step.command.type, answer):  # whoever said otherwise was wrong
+    # The step was reported as refused, but this reply proves that it was carried out. Mark it so that it is undone.
+    if step.status == "refused" and _is_carried_out(saga, step.command.type, answer):
         change.update_step(step, status="done", is_given_up=True)
     if step.status in ("done", "undoing", "undone"):
         _check_not_refused(saga, step.name, step.command.type, answer)
@@ -128,7 +141,7 @@ def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -
         change.update_step(step, trouble="outcome_unknown")
     elif isinstance(answer, Failed):
         status = _status_after(answer)
-        # Replies have no order, so a failure may be older than the doubt.
+        # Replies arrive in any order, so this failure may be older than the reply that made the outcome unknown.
         change.update_step(step, status=status, is_given_up=True, trouble=step.trouble if status == "failed" else None)
         if step.is_awaited:
             cls, command = _read_command(saga, step)
@@ -153,8 +166,8 @@ def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: o
 
 
 def _check_not_refused(saga: Definition, name: str, command: str, answer: object) -> None:
-    """Raises Permanent for the refusal of a command that counts as carried out. A ``Failed`` may be older than the success,
-    unless it is a withdrawal."""
+    """Raises Permanent if ``answer`` refuses a command that already counts as carried out. A ``FailureReply`` is tolerated,
+    since it may be older than the success, unless it is a withdrawal."""
     if answer == WITHDRAWN or (command in saga.steps and type(answer) in saga.steps[command].refused):
         raise Permanent(
             f"saga {saga.name}: {name} counts as carried out, and is refused now, as after a restore of its receiver or "
@@ -185,7 +198,7 @@ def _time_out(saga: Definition, change: Change, name: str) -> None:
     for wait in instance.waits:
         if wait.name == name:
             change.what = f"{' or '.join(wait.types)}: timed out"
-            change.update(waits=tuple(one for one in instance.waits if one is not wait))
+            change.update(waits=tuple(other for other in instance.waits if other is not wait))
             _tell(saga, change, TimedOut(saga.event_of(wait.types[0]).cls))
 
 
@@ -225,7 +238,8 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
 
 
 def _send_next_undo(change: Change) -> None:
-    """Topics have no order among each other, so an undo waits for the answer to the one before."""
+    """Sends the undo of the newest step that needs one, unless an undo is in progress. Messages in different topics have no
+    order, so each undo waits for the reply to the previous one."""
     if change.index.owing and not change.index.undoing:
         newest = change.instance.steps[max(change.index.owing)]
         assert newest.undo is not None

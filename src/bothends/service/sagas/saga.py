@@ -26,7 +26,7 @@ P = TypeVar("P", bound=Callable[[Any], object])
 
 
 def define(service: str, name: str, state: Any, key: Any, replies: str | None, accepts: Any) -> Definition:
-    """Checks the arguments of ``Service.saga``."""
+    """Validates the arguments of ``Service.saga``, and returns the saga's definition. Raises ConfigError."""
     name = f"{service}.{name}"
     replies = f"{name}.replies" if replies is None else replies
     if not is_reply_topic(str(replies)):
@@ -113,10 +113,12 @@ class Saga(Generic[S]):
         Raises:
             ConfigError: For what is no object of a class with ``@event``.
         """
-        for one in events:
-            messages = one if isinstance(one, tuple) else (one,)
+        for sample in events:
+            messages = sample if isinstance(sample, tuple) else (sample,)
             if any(find_event_type(type(message)) is None for message in messages):
-                raise ConfigError(f"saga {self.definition.name}: {one!r:.80} is no sample; give objects of classes with @event")
+                raise ConfigError(
+                    f"saga {self.definition.name}: {sample!r:.80} is no sample; give objects of classes with @event"
+                )
             self.definition.samples.append(Samples(messages, None if after is None else describe(after).type))
 
     def sample_answers(self, command: type[C], answers: Callable[[C], Iterable[object]]) -> None:
@@ -157,15 +159,16 @@ class Saga(Generic[S]):
             saga.messages[declared.type] = declared
 
     def _subscribe(self, declared: EventType, owner: Callable[..., object]) -> None:
-        """The consumer's handler is named after ``owner``, by which tools find the user's modules, and handlers that move."""
+        """Registers the consumer handler that passes messages of this type to the saga. The handler is named after ``owner``,
+        so that tools can find the user's modules, and notice handlers that have moved."""
 
-        def function(given: Any, ctx: Any) -> None:
-            if declared.command:  # its reply needs a call of its own
-                for note in handle(self.definition, [given], [ctx.message], ctx._scope):
-                    if "replyto" in ctx.message.extensions:  # without a reply it would count as carried out
+        def function(incoming: Any, ctx: Any) -> None:
+            if declared.command:  # A command needs its own reply, so it is not handled in a batch.
+                for note in handle(self.definition, [incoming], [ctx.message], ctx._scope):
+                    if "replyto" in ctx.message.extensions:  # Without a reply, the ignored command would count as carried out.
                         ctx.reply(Failed("dropped", note))
             else:
-                handle(self.definition, given, ctx.messages, ctx._scope)
+                handle(self.definition, incoming, ctx.messages, ctx._scope)
 
         function.__module__ = owner.__module__
         function.__qualname__ = name_of(owner)
@@ -174,8 +177,8 @@ class Saga(Generic[S]):
         )
 
 
-def _classes(given: type[Any] | Sequence[type[Any]]) -> tuple[type[Any], ...]:
-    return tuple(describe(cls).cls for cls in (given if isinstance(given, Sequence) else [given]))
+def _classes(classes: type[Any] | Sequence[type[Any]]) -> tuple[type[Any], ...]:
+    return tuple(describe(cls).cls for cls in (classes if isinstance(classes, Sequence) else [classes]))
 
 
 def _check_function(function: Callable[..., object], *parameters: str) -> None:

@@ -22,22 +22,25 @@ __all__ = ["Change", "Outgoing", "SagaContext"]
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
 _NEVER = timedelta(days=36_500)
-"""Is sent for a step with an undo and no deadline, so that its receiver records each run and cannot drop it after one."""
+"""The withdrawal time that is sent for a step with an undo and no deadline. It makes the receiver record each run, so that the
+step cannot be dropped after a run."""
 
 
 class Outgoing(NamedTuple):
+    """A command, undo or event that a saga instance will send."""
+
     role: Literal["do", "undo", "emit"]
     message: Packed
     step: str = ""
     cause: str = ""
-    """What an event's id follows from (ADR 79). Without one, it follows from the incoming message."""
+    """What an emitted event's id is derived from (ADR 79). If empty, the id is derived from the incoming message."""
     withdraw_in_s: float | None = None
     """Seconds after which the receiver may withdraw a step."""
 
 
 @dataclass(slots=True)
 class Change:
-    """What one message makes of an instance."""
+    """The result of applying one message to a saga instance: its new state, and the messages to send."""
 
     key: str
     now_s: float
@@ -45,13 +48,13 @@ class Change:
     index: StepIndex = field(compare=False)
     what: str = ""
     step: str = ""
-    """The name of the step whose result the message is."""
+    """The name of the step that the message is a reply or timeout for."""
     outgoing: list[Outgoing] = field(default_factory=list)
     note: str = ""
     handled: list[type[Any]] = field(default_factory=list)
-    """The classes whose handlers have run."""
+    """The message classes whose handlers have run."""
     lost: list[str] = field(default_factory=list)
-    """The attributes that they have given the state, and that are not stored."""
+    """The attributes that those handlers have set on the state, and that are not stored."""
 
     @property
     def is_ignored(self) -> bool:
@@ -64,7 +67,8 @@ class Change:
 
     @property
     def phase(self) -> str:
-        """Equals ``Instance.phase``, which goes through the steps."""
+        """The message types that the instance waits for, or else its status. Equals ``SagaInstanceState.phase``, but uses the
+        index instead of scanning all steps."""
         stage = self.instance.stage
         return ", ".join(sorted(self.awaited)) or ("undoing" if stage == "aborted" and self.index.undoing else stage)
 
@@ -115,7 +119,7 @@ class SagaContext(Generic[S]):
         instance = self._change.instance
         commands = [self._saga.step_of(type).command for type in self._change.index.awaited]
         events = [self._saga.event_of(type) for wait in instance.waits for type in wait.types]
-        return frozenset(one.cls for one in commands + events)
+        return frozenset(declared.cls for declared in commands + events)
 
     def send(self, command: object, *, undo: object, within: timedelta | None = None) -> None:
         """Begins a step. Handlers get one result of it: an answer, ``StepFailed`` or ``TimedOut``.
@@ -176,7 +180,8 @@ class SagaContext(Generic[S]):
         self._emit(events, self._change.step)
 
     def _emit(self, events: tuple[object, ...], cause: str) -> None:
-        """Adds all or none, so that an end that has raised uses up no id."""
+        """Adds ``events`` to the outgoing messages, either all or none, so that a ``finish`` or ``abort`` that raises uses up
+        no event id."""
         messages = [pack_outgoing(event, self._saga.service) for event in events]
         for packed in messages:
             if packed.type in self._saga.steps:

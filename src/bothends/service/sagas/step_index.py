@@ -1,4 +1,4 @@
-"""Finds and counts the steps of an instance, so that a message does not have to go through all of them."""
+"""Indexes the steps of a saga instance, so that handling a message does not have to scan all of them."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ __all__ = ["StepIndex"]
 
 
 class StepIndex:
-    """Is built when an instance is read, and serves all its messages in that transaction. A step's place is its index in
-    ``Instance.steps``."""
+    """An index of one saga instance's steps by name and status. It is built when the instance is read, and serves all its
+    messages in that transaction. A step's place is its position in ``SagaInstanceState.steps``."""
 
     def __init__(self, steps: Sequence[Step]) -> None:
         self.places = dict(zip(map(attrgetter("name"), steps), range(len(steps)), strict=True))
@@ -22,7 +22,7 @@ class StepIndex:
         self.sent = Counter[str](map(attrgetter("command.type"), steps))
         """The number of steps by their command's type."""
         self.awaited = Counter[str]()
-        """The same for the awaited steps. It has no zeros."""
+        """The number of awaited steps by their command's type. Has no zero counts."""
         self.owing: set[int] = set()
         """The places of the steps whose undo is still to be sent."""
         self.undoing: set[int] = set()
@@ -31,7 +31,7 @@ class StepIndex:
 
     @cached_property
     def by_digest(self) -> dict[str, int]:
-        """The place of each step by the part of its messages' ids that names it."""
+        """The position of each step, by the digest of its name that appears in its message ids."""
         return dict(zip(map(digest_of, self.places), self.places.values(), strict=True))
 
     def add(self, place: int, step: Step) -> None:

@@ -1,4 +1,4 @@
-"""Packs the messages and the state of an instance, and reads them as today's classes."""
+"""Encodes the messages and the state of a saga instance for storage, and decodes them as the current classes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def pack_outgoing(message: object, service: str) -> Packed:
-    """Checks and encodes a message that will be sent. Raises as ``Outbox.add`` does."""
+    """Validates and encodes a message that a saga will send. Raises the same errors as ``Outbox.add``."""
     row = outbox_row(message, service, f"{service}.events", derived_id="")
     describe(type(message))
     key = None if row.key is None else row.key.decode()
@@ -35,7 +35,8 @@ def pack_value(value: object, declared: EventType) -> Packed:
 
 
 def unpack(packed: Packed, declared: EventType) -> Any:
-    """Returns the value after its upcasters, or ``DROPPED``. Raises Undecodable, and Transient if it is of a newer release."""
+    """Decodes a stored saga value and applies its upcasters. Returns ``DROPPED`` if an upcaster drops it. Raises Undecodable,
+    and Transient if a newer release stored it."""
     if packed.version > declared.version:
         raise Transient(
             f"{packed.type} is stored with version {packed.version}, and this code knows up to {declared.version}; let a "
@@ -45,7 +46,7 @@ def unpack(packed: Packed, declared: EventType) -> Any:
 
 
 def list_readings(packed: Packed, declared: EventType | None) -> Iterator[bytes]:
-    """Yields the stored body, and then what its codec and upcasters make of it."""
+    """Yields a stored saga value's body, and then its JSON after the codec and each upcaster, for redaction to search."""
     yield packed.body
     if declared is not None and (packed.version != declared.version or declared.codec is not None):
         yield from (body for _, body in readings(_as_message(packed), declared))
@@ -63,7 +64,8 @@ def unpack_state(packed: Packed | None, declared: EventType) -> Any:
 
 
 def pack_state(state: object, declared: EventType, before: Packed | None) -> Packed:
-    """Retains the stored fields that the class does not know: in a rolling release they are the newer workers'."""
+    """Encodes a saga's state for storage. Keeps the fields of ``before``, the stored state, that the class does not know, since
+    in a rolling release they belong to newer workers."""
     if type(state) is not declared.cls:
         raise InvalidEvent(f"the state is a {type(state).__qualname__}; set it to a {declared.cls.__qualname__}")
     packed = pack_value(state, declared)
@@ -75,7 +77,8 @@ def pack_state(state: object, declared: EventType, before: Packed | None) -> Pac
 
 
 def find_unknown_fields(state: Packed, declared: EventType) -> dict[str, msgspec.Raw]:
-    """Returns the stored fields that reading loses, unless an upcaster has decided on them."""
+    """Returns the fields of a stored saga state that the current class does not know. Returns none if the version differs,
+    since an upcaster then decides about them."""
     if state.version != declared.version or state.body[:1] != b"{":
         return {}
     known = _fields(encode(unpack_state(state, declared)))
