@@ -21,7 +21,7 @@ from bothends.demo.wallet import Wallet
 
 __all__ = ["analytics", "inventory", "order_event", "orders", "payments", "place_order", "was_placed"]
 
-# The demo kills processes all the time, so a crash says nothing about the message that was being handled.
+# The demo kills processes all the time, so crashes must not be blamed on the message that was being handled.
 RETRY = Retry(attempts=30, first_s=0.5, cap_s=10, then="hold", crashes=None)
 KEEP = timedelta(days=7) if os.environ.get("DEMO_OUTBOX_KEEP") else None
 
@@ -44,13 +44,13 @@ def place_order(db: Connection, order: OrderCreated | OrderCancelled) -> str:
 
 
 def was_placed(db: Connection, invoice: str) -> bool:
-    """Returns whether the order exists. Call it if a COMMIT was not answered."""
+    """Returns whether the order exists. Call it when the connection was lost during COMMIT, so the outcome is unknown."""
     return _orders.is_placed(db, invoice)
 
 
 def order_event(invoice: str, customer: str, country: str, lines: list[OrderLine]) -> OrderCreated | OrderCancelled:
-    kind = OrderCancelled if invoice.startswith("C") else OrderCreated
-    return kind(invoice, customer, country, lines)
+    event_class = OrderCancelled if invoice.startswith("C") else OrderCreated
+    return event_class(invoice, customer, country, lines)
 
 
 def _total(lines: list[OrderLine]) -> Decimal:

@@ -1,8 +1,7 @@
-"""Compares the results of a run with its input. No I/O: orders and rows in, findings out.
+"""Checks the results of a demo run against its input orders. It does no I/O: it takes orders and rows, and returns findings.
 
-The input decides what is right. Every (invoice, consumer) pair needs exactly one effect, and every charge exactly one call
-of the gateway. The first effects of a key must be in the input's order. Units and revenue per product must equal the plain
-sum.
+Every (invoice, consumer) pair must have exactly one effect, and every charge exactly one call to the gateway. The first effects
+of a key must be in the input's order. Units and revenue per product must equal the sums computed from the input.
 """
 
 from __future__ import annotations
@@ -30,20 +29,22 @@ class LoggedEffect(NamedTuple):
 
 
 class Charge(NamedTuple):
-    """One line of the gateway's file."""
+    """A charge that the demo's payment gateway has recorded in its ledger file."""
 
     key: str
     amount: Decimal
 
 
 class Sums(NamedTuple):
+    """The total units and revenue of one product."""
+
     units: int
     revenue: Decimal
 
 
 @dataclass
 class Findings:
-    """Counts of each kind of error, and the first examples in words."""
+    """The errors that the demo's audit found: a count of each kind, and descriptions of the first few."""
 
     lost: int = 0
     double_effects: int = 0
@@ -113,8 +114,8 @@ def _audit_consumer(
     for row in sorted(rows, key=lambda row: row.seq):
         order = due.get(row.invoice)
         if order is None or row.key != order.key:
-            stranger = f"{consumer}: an effect of {row.invoice!r} with key {row.key!r} (row {row.seq})"
-            findings.note("unexpected", stranger)
+            description = f"{consumer}: an effect of {row.invoice!r} with key {row.key!r} (row {row.seq})"
+            findings.note("unexpected", description)
         if order is None:
             continue
         if row.invoice in seen:

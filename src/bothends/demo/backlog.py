@@ -1,7 +1,7 @@
-"""Counts the events and messages that still wait, from the first outbox to the last consumer.
+"""Counts the events and messages that are still pending in a demo run, from the first outbox to the last consumer.
 
-Once no more orders are placed, a stage stays empty if all stages before it are empty. So the run has ended if one look, in
-the direction in which events move, finds every stage empty.
+Once no more orders are placed, a stage stays empty if all stages before it are empty. So the run has ended if a single pass
+over the stages, in the direction in which events flow, finds each of them empty.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ __all__ = ["Waiting", "behind", "look"]
 
 @dataclass(frozen=True)
 class Waiting:
-    """Counts of waiting work.
+    """How much work is still pending at each stage of the demo's pipeline.
 
-    ``outbox``: events that no broker has confirmed. ``log``: bytes of PostgreSQL's write-ahead log that may still have
-    events. ``lag``: records that a consumer has not finished. ``uncounted``: queues whose broker does not tell that.
+    ``outbox``: events that no broker has confirmed. ``log``: bytes of PostgreSQL's write-ahead log that may still contain
+    events. ``lag``: records that a consumer has not finished. ``uncounted``: queues whose broker does not report a backlog.
     """
 
     outbox: int = 0
@@ -78,9 +78,9 @@ def look(deployment: Deployment, marks: dict[str, str] | None = None) -> Waiting
                 consumers = run(consumer_status(store.admin), connection)
             finally:
                 connection.close()
-            here = {deployment.groups[consumer] for consumer in readers} | set(readers)
+            consumer_names = {deployment.groups[consumer] for consumer in readers} | set(readers)
             for row in consumers:
-                if row["consumer"] in here:
+                if row["consumer"] in consumer_names:
                     total += Waiting(parked=row["parked"], dead=row["dead"])
     return total
 
@@ -95,22 +95,23 @@ def _unfinished(deployment: Deployment, consumer: str, topic: str) -> Waiting:
 
 
 def _unread(schema: str, connection: Connection, marks: dict[str, str], *, above: Waiting) -> int:
-    """Returns the bytes of the log before the mark that no relay has read yet, at least 1 while there is no mark.
+    """Returns how many bytes of the write-ahead log the relay still has to read to reach the position in ``marks``, or 1 while
+    that position is not set.
 
-    The mark is set when all earlier stages are empty, so no event comes after it.
+    The position is recorded once all earlier stages (``above``) are empty, so no event can come after it.
     """
     if schema not in marks:
         if not above.settled:
             return 1
         marks[schema] = connection.execute(Sql("select pg_current_wal_insert_lsn()::text")).rows[0][0]
-    found = connection.execute(
+    result = connection.execute(
         Sql(
             "select greatest(pg_wal_lsn_diff(cast(:mark as pg_lsn), coalesce(position, '0/0')), 0)::bigint "
             f"from {quoted_schema(schema)}.relay_log where messages",
             {"mark": marks[schema]},
         )
     )
-    return int(found.rows[0][0])
+    return int(result.rows[0][0])
 
 
 def behind(lag: Lag) -> int:

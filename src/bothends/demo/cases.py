@@ -19,8 +19,8 @@ GATEWAY = "http://gateway.demo"
 
 
 class FakeGateway:
-    """Replaces the demo's payment gateway without its process. Receipt numbers derive from the key, since the order of
-    calls may vary."""
+    """An in-process replacement for the demo's payment gateway. Receipt numbers are derived from the idempotency key, since the
+    order of calls may vary."""
 
     def __init__(self) -> None:
         self.charges: dict[str, str] = {}

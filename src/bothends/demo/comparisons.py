@@ -1,4 +1,4 @@
-"""Reads how far each consumer of a run has compared its manifests with its inbox, and what it has found."""
+"""Reads each demo consumer's progress in comparing the received manifests with its inbox, and which events it found missing."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _ROWS_MAX = 10_000
 
 @dataclass(frozen=True)
 class Compared:
-    """The state of one consumer. Events are known by their ids, manifests by their numbers."""
+    """What one consumer has found by comparing manifests with its inbox. Events are given by id, manifests by number."""
 
     missing: frozenset[str]
     manifests_missing: frozenset[int]
     up_to_date: bool
-    """Whether all that was published is listed in manifests, and each of these is compared or known to be missing."""
+    """Whether every published event is listed in a manifest, and each of these manifests is compared or known to be missing."""
     late: frozenset[str]
     """Events that became dead letters with the reason ``late``, redriven or not."""
     late_open: int
@@ -46,8 +46,8 @@ def workers_alive(deployment: Deployment) -> bool:
 
 
 def compared(deployment: Deployment) -> dict[str, Compared]:
-    """Returns the state of each consumer. All must have run."""
-    found = {}
+    """Returns the manifest comparison state of each consumer, by name. Every consumer must have run at least once."""
+    states = {}
     listed = {}
     for topic in names.TOPICS:  # each has the name of the service that publishes it
         store = deployment.store(topic)
@@ -56,19 +56,23 @@ def compared(deployment: Deployment) -> dict[str, Compared]:
     for consumer, topic in names.CONSUMERS.items():
         store = deployment.store(consumer.partition(".")[0])
         with closing(store.connect(name="bothends demo")) as connection:
-            found[consumer] = run(of_consumer(store.admin, deployment.groups[consumer], listed[topic]), connection)
-    return found
+            states[consumer] = run(of_consumer(store.admin, deployment.groups[consumer], listed[topic]), connection)
+    return states
 
 
 def last_manifest(admin: AdminSteps) -> Steps[int | None]:
-    """Returns the number of the outbox's last manifest, or None while published events wait for one."""
+    """Returns the number of the outbox's last manifest, or None while some published events are not yet listed in a
+    manifest."""
     if (yield from kept_events.unlisted(admin, 1)):
         return None
     return max((topic.listed for topic in (yield from kept_events.topics(admin))), default=0)
 
 
 def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Compared]:
-    """Reads in the order in which a manifest moves on, so that none slips through between two statements."""
+    """Reads one consumer's manifest comparison state. ``last`` is the number of the producer's last manifest.
+
+    The tables are read in the order in which a manifest passes through them, so none is missed by moving between two queries.
+    """
     number = (yield from consumer_row(admin, name)).id
     sources = yield from received_manifests.sources(admin, number)
     waiting, _ = yield from received_manifests.pending(admin, number)
@@ -77,9 +81,11 @@ def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Compare
         "select message_id, state from {s}.dead_letters where consumer = :consumer and reason = 'late'", consumer=number
     )
     return Compared(
-        missing=frozenset(id for one in lacking for _, by_type in one.pages for ids in by_type.values() for id in ids),
-        manifests_missing=frozenset(n for one in sources for gap in one.gaps for n in range(gap.first, gap.last + 1)),
-        up_to_date=last is not None and max((one.number for one in sources), default=0) >= last and not waiting,
+        missing=frozenset(
+            id for manifest in lacking for _, by_type in manifest.pages for ids in by_type.values() for id in ids
+        ),
+        manifests_missing=frozenset(n for source in sources for gap in source.gaps for n in range(gap.first, gap.last + 1)),
+        up_to_date=last is not None and max((source.number for source in sources), default=0) >= last and not waiting,
         late=frozenset(id for id, _ in letters.rows),
         late_open=sum(state == "open" for _, state in letters.rows),
     )

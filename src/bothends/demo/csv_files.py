@@ -1,4 +1,4 @@
-"""Reads named columns from a CSV file as people and spreadsheets save it, or from the gzip of one."""
+"""Reads named columns from a plain or gzipped CSV file, tolerating the variations that people and spreadsheets produce."""
 
 from __future__ import annotations
 
@@ -23,21 +23,23 @@ _NOT_UTF8 = re.compile("[\udc80-\udcff]")
 
 
 class InvalidOrders(ValueError):
-    """A file has the wrong format. The message names the line and the expected content."""
+    """An orders file has the wrong format. The message names the line and the expected content."""
 
 
 class _Header(NamedTuple):
+    """The header row of a CSV file: its line number, the delimiter, and the normalised column names."""
+
     line: int
     delimiter: str
     names: list[str]
 
 
 def lines_of(path: Path, columns: Sequence[str]) -> Iterator[tuple[int, list[str]]]:
-    """Yields (line number, cells) of each line below the header that is not empty. The cells are those of ``columns``, in
-    that order, without white space around them. Raises InvalidOrders.
+    """Yields (line number, cells) for each non-empty line below the header. The cells are those of ``columns``, in that order,
+    with surrounding white space removed. Raises InvalidOrders.
 
-    The text is UTF-8, or UTF-16 with its byte order mark. A code page cannot be told from the bytes, so its characters are
-    refused in ``columns``, and ignored elsewhere.
+    The file must be UTF-8, or UTF-16 with a byte order mark. A legacy code page cannot be detected from the bytes, so its
+    characters are refused in ``columns`` and ignored elsewhere.
     """
     try:
         with _opened(path) as text:
@@ -69,8 +71,9 @@ def _folded(name: str) -> str:
 
 
 def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _Header:
-    """Finds the line and the delimiter that name the most of ``columns``. Raises InvalidOrders unless it has each once."""
-    found = max(
+    """Finds the header: the line and delimiter that yield the most of ``columns``. Raises InvalidOrders unless each column
+    occurs exactly once in it."""
+    best = max(
         (
             _Header(
                 number,
@@ -84,12 +87,12 @@ def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _Header:
         default=_Header(1, ",", []),
     )
     for name in columns:
-        if (count := found.names.count(_folded(name))) != 1:
+        if (count := best.names.count(_folded(name))) != 1:
             raise InvalidOrders(
-                f"{path}:{found.line}: column {name} is {'repeated' if count else 'missing'}; one of the first "
+                f"{path}:{best.line}: column {name} is {'repeated' if count else 'missing'}; one of the first "
                 f"{_HEADER_WITHIN} lines must name {', '.join(columns)}, in UTF-8"
             )
-    return found
+    return best
 
 
 def _rows(path: Path, text: IO[str], header: _Header) -> Iterator[tuple[int, list[str]]]:

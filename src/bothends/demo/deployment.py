@@ -56,7 +56,8 @@ def moved(url: str, to: Address) -> str:
 
 @dataclass
 class Deployment:
-    """The places of one run. ``database`` and ``broker`` are URLs of servers; without them, files in ``folder`` are used."""
+    """The databases, topics and files of one demo run. ``database`` and ``broker_url`` are URLs of servers; without them, files
+    in ``folder`` are used."""
 
     run: str
     folder: Path
@@ -64,7 +65,8 @@ class Deployment:
     broker_url: str = ""
     embedded_broker: bool = False
     relay_source: str = "auto"
-    """With ``message``, producers and consumers write events to no table."""
+    """Where relays read events from. With ``message``, producers and consumers write them to the write-ahead log, not to a
+    table."""
     outbox_keep: bool = False
     """Whether the services keep what they have published, and send manifests."""
 
@@ -208,8 +210,8 @@ class Deployment:
                     db.execute(SQL("drop schema if exists {} cascade").format(Identifier(self.schema_of(service))))
 
     def _remove_groups(self) -> None:
-        """Deletes the consumers' queues, and the notes of brokers without groups of their own, which say to which database each
-        group belongs. Kafka's groups expire."""
+        """Deletes the consumers' queues and, for brokers without native consumer groups, the records of which database each
+        group belongs to. Kafka's groups expire on their own."""
         for consumer, group in self.groups.items():
             if (broker := self.broker_of(consumer)) is not self.broker or not broker.features.positions:
                 broker.forget(group)
@@ -217,7 +219,8 @@ class Deployment:
                     broker.forget(manifests.group_for(group))
 
     def remove_logs(self) -> None:
-        """Drops only slots and publications. Also called with ``--keep``, since an unused slot fills the server's disk."""
+        """Drops only the run's replication slots and publications. Also called with ``--keep``, since an unused slot fills the
+        server's disk."""
         if self.database is not None:
             for service in names.SERVICES:
                 self._remove_log(service)

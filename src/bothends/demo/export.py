@@ -17,7 +17,7 @@ _HEADER = ["product", "units", "revenue"]
 
 
 def write_export(path: Path, sums: Mapping[str, Sums]) -> None:
-    """Writes the whole file, or none of it."""
+    """Writes the per-product totals to a CSV file atomically."""
     partial = path.with_name(f"{path.name}.{os.getpid()}.partial")
     try:
         with partial.open("w", encoding="utf-8", newline="") as file:

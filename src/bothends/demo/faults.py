@@ -1,4 +1,4 @@
-"""Plans the faults of a run. Each happens at a certain progress of the run, not at a certain time. No I/O."""
+"""Plans the faults of a demo run, without I/O. Each fault is triggered by the run's progress, not by the time."""
 
 from __future__ import annotations
 
@@ -55,7 +55,8 @@ def plan(kind: Kind, seed: int, invoices: int, processes: Sequence[str], consume
 
 
 def lost_positions(seed: int, invoices: int) -> list[int]:
-    """Returns the positions of the orders whose events ``loss`` drops: the first, single ones, a run, and the last."""
+    """Returns the positions of the orders whose events ``--faults loss`` drops: the first, a few isolated ones, a consecutive
+    range, and the last."""
     rng = random.Random(seed)
     singles = [int(_moment(rng) * invoices) for _ in range(LOST_SINGLES)]
     begin = int(_moment(rng) * invoices)

@@ -25,10 +25,12 @@ from bothends.demo.processes import Process, start_doomed
 __all__ = ["DyingPublisher", "ForgetfulBroker", "Forgetting", "main"]
 
 PATIENCE_S = 45.0
-"""Seconds without an event to publish after which it gives up and ends."""
+"""Seconds after which the relay is stopped if it has had no event to publish."""
 
 
 class DyingPublisher:
+    """Wraps a publisher, and kills its own process as soon as the broker confirms a batch."""
+
     def __init__(self, real: Publisher) -> None:
         self._real = real
         self._sizes: dict[int, int] = {}
@@ -50,6 +52,8 @@ class DyingPublisher:
 
 
 class ForgetfulBroker:
+    """Wraps a broker so that its publishers kill the process at the first confirmation."""
+
     def __init__(self, real: Broker) -> None:
         self._real = real
 
@@ -61,7 +65,8 @@ class ForgetfulBroker:
 
 
 class Forgetting:
-    """Starts and watches that process. The ordinary relays are stopped for it; ``close`` starts them again."""
+    """A demo fault that replaces a service's relays with one that dies before it records a confirmed batch, so the batch is
+    published again. ``close`` restarts the ordinary relays."""
 
     def __init__(self, service: str, relays: Sequence[Process], environ: Mapping[str, str], folder: Path) -> None:
         self._service = service
@@ -82,14 +87,14 @@ class Forgetting:
     def close(self, *, go_on: bool = True) -> int:
         """Ends the process if it still runs. Returns the number of records whose confirmation it lost. With ``go_on``,
         starts the relays again."""
-        said = ""
+        output = ""
         if self._process is not None:
             self._process.kill()
-            said, _ = self._process.communicate()
+            output, _ = self._process.communicate()
         if go_on:
             for relay in self._relays:
                 relay.start()
-        return int(said) if said.strip().isdecimal() else 0
+        return int(output) if output.strip().isdecimal() else 0
 
 
 def main() -> None:

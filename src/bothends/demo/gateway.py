@@ -23,15 +23,15 @@ from bothends.demo.audit import Charge
 __all__ = ["LATE_EVERY", "LATE_S", "Gateway", "main", "read_charges"]
 
 LATE_EVERY = 500
-"""One key in this many gets its first answer late."""
+"""The first response is delayed for about one in this many idempotency keys."""
 LATE_S = 1.6
-"""Seconds of that delay: longer than the client waits."""
+"""The delay of a late response in seconds, which is longer than the client's timeout."""
 _BODY_MAX = 64 * 1024
 _KEY_MAX = 300
 
 
 class Gateway(ThreadingHTTPServer):
-    """Listens on a free port of the loopback address."""
+    """The demo's payment gateway: an HTTP server on a free loopback port that charges once per idempotency key."""
 
     daemon_threads = True
     request_queue_size = 128
@@ -124,7 +124,7 @@ class _Requests(BaseHTTPRequestHandler):
         self.wfile.flush()
 
     def log_message(self, format: str, *args: object) -> None:
-        """Logs nothing, since the file of charges is the log."""
+        """Suppresses the request log, since the ledger file already records every charge."""
 
 
 def read_charges(ledger: Path) -> list[Charge]:

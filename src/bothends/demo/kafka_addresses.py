@@ -1,8 +1,9 @@
-"""Changes the broker addresses in Kafka's answers, so that clients connect to a proxy and not to the broker itself.
+"""Rewrites the broker addresses in Kafka's responses, so that clients connect to a proxy and not to the broker itself.
 
-One ``Rewriter`` per connection sees both directions. In the answers of Metadata and FindCoordinator it replaces each
-broker's host and port. In those of ApiVersions it lowers the versions of these two to the last ones with a simple format,
-and hides APIs that it cannot read. All other bytes pass unchanged. No I/O; formats as in Kafka's protocol guide.
+One ``KafkaAddressRewriter`` per connection sees both directions. In Metadata and FindCoordinator responses it replaces each
+broker's host and port. In ApiVersions responses it lowers the versions of these two APIs to the last ones with a simple format,
+and hides APIs that it cannot parse. All other bytes pass unchanged. It does no I/O; the formats are those of Kafka's protocol
+guide.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ Moved = Callable[[str, int], tuple[str, int]]
 
 
 class Rewriter:
-    """Rewrites one connection. ``moved`` returns the proxy's address for a broker's (host, port)."""
+    """Replaces broker addresses with proxy addresses in the responses on one Kafka connection. ``moved`` returns the proxy's
+    address for a broker's (host, port)."""
 
     def __init__(self, moved: Moved) -> None:
         self._moved = moved
@@ -123,7 +125,7 @@ def _lowered(rows: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
 
 
 class _Part(NamedTuple):
-    """A piece of the stream. ``head`` is empty if the piece continues an earlier frame."""
+    """A frame of a Kafka byte stream, or part of a frame. ``head`` is empty if it continues an earlier frame."""
 
     head: bytes
     body: bytes

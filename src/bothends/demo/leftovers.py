@@ -21,7 +21,8 @@ _SCHEMAS_MAX = 1000
 
 
 def show_presence(url: str, run_name: str) -> Any:
-    """Opens a connection that is named after the run. While it is open, other runs must not drop this run's slots."""
+    """Opens a PostgreSQL connection named after the demo run, to mark the run as alive. While it is open, other runs do not
+    drop this run's replication slots."""
     return open_store(url).connect(name=_application_name(run_name))
 
 
@@ -46,13 +47,14 @@ def sweep(url: str) -> list[str]:
 
 
 def _left(connection: Any) -> list[str]:
-    found = connection.execute(
+    """Returns the names of the inactive replication slots that belong to demo runs that have ended."""
+    result = connection.execute(
         Sql(
             "select slot_name::text from pg_replication_slots where database = current_database() and not active "
             "and starts_with(slot_name, 'be_')"
         )
     )
-    idle = {slot for (slot,) in found.rows}
+    idle = {slot for (slot,) in result.rows}
     if not idle:
         return []
     present = {
@@ -65,5 +67,7 @@ def _left(connection: Any) -> list[str]:
         Sql(f"select nspname::text from pg_namespace where nspname ~ :ours order by 1 limit {_SCHEMAS_MAX}", {"ours": _SCHEMA})
     )
     ended = [schema for (schema,) in schemas.rows if _application_name(schema[:_RUN].replace("_", "-")) not in present]
-    theirs = [run(SlotSteps(schema, messages=messages).name(), connection) for schema in ended for messages in (False, True)]
-    return [slot for slot in theirs if slot in idle]
+    ended_slots = [
+        run(SlotSteps(schema, messages=messages).name(), connection) for schema in ended for messages in (False, True)
+    ]
+    return [slot for slot in ended_slots if slot in idle]

@@ -1,4 +1,4 @@
-"""Plays ``--faults loss``: the broker loses records, consumers must name exactly those, and an operator sends them again."""
+"""Runs ``--faults loss``: the broker loses records, the consumers must report exactly those, and an operator resends them."""
 
 from __future__ import annotations
 
@@ -25,8 +25,11 @@ def ledger_of(deployment: Deployment) -> Path:
 
 
 class Losses:
-    """Of ``orders`` orders the relay loses ``lost``. ``place(begin, end)`` starts placing those at these positions, and
-    ``placing`` tells whether that goes on."""
+    """The demo's ``--faults loss`` scenario: loses events, checks that consumers report exactly those, and resends them.
+
+    ``orders`` is the number of orders, and ``lost`` lists the invoices whose events are dropped. ``place(begin, end)`` starts
+    placing the orders at these positions, and ``placing()`` returns whether that is still in progress.
+    """
 
     def __init__(
         self,
@@ -49,11 +52,13 @@ class Losses:
         self._named_at: dict[str, float] = {}
 
     def play(self) -> None:
-        """Raises GaveUp."""
+        """Places the orders, waits until the consumers report the lost events, and repairs the loss. Raises
+        ``OperatorGaveUp``."""
         operator = self._operator
-        # What a queue got before its consumer first ran cannot be verified.
+        # Wait for the workers first: events that reach a queue before its consumer has ever run cannot be verified.
         operator.until("the workers have started", lambda: workers_alive(self._deployment))
-        self._place(0, 1)  # alone, so that the lost manifest hides no other loss
+        # Place the first order by itself, so that its lost manifest lists no other lost event.
+        self._place(0, 1)
         operator.until("the first manifest is lost", lambda: not self._placing() and bool(self._dropped().manifests))
         self._report.note("the broker has lost the first event, and the manifest that lists it")
         self._place(1, self._orders)
@@ -73,7 +78,8 @@ class Losses:
         return not self._placing() and len(self._dropped().events) >= len(self._lost)
 
     def _all_named(self) -> bool:
-        """Notes when each consumer has handled all that the broker has, and when it has compared all manifests."""
+        """Returns whether every consumer has reported its missing events. Also records when each consumer caught up with the
+        broker, and when it had compared all manifests."""
         for consumer in set(_READERS) - self._caught_up_at.keys():
             service = consumer.partition(".")[0]
             with self._deployment.connected(service) as db:
@@ -89,7 +95,8 @@ class Losses:
         return len(self._named_at) == len(_READERS)
 
     def outcome(self) -> tuple[LossResult, list[str]]:
-        """Returns the figures, and what was named wrongly or not at all in words."""
+        """Returns the scenario's counts, and descriptions of the events and manifests that were wrongly reported or not
+        reported."""
         dropped = self._dropped()
         operator = self._operator
         waited_s = [round(at - self._caught_up_at[consumer], 1) for consumer, at in self._named_at.items()]
@@ -103,17 +110,18 @@ class Losses:
         )
         problems = []
         for consumer in names.CONSUMERS:
-            theirs = dropped if consumer in _READERS else Dropped(set(), {})
-            wrongly, never = naming_errors(theirs, operator.named[consumer], operator.named_manifests[consumer])
+            expected = dropped if consumer in _READERS else Dropped(set(), {})
+            wrongly, never = naming_errors(expected, operator.named[consumer], operator.named_manifests[consumer])
             result.named_wrongly += len(wrongly)
             result.not_named += len(never)
-            problems += [f"named_wrongly: {consumer}: {one}" for one in wrongly[:_EXAMPLES_MAX]]
-            problems += [f"not_named: {consumer}: {one}" for one in never[:_EXAMPLES_MAX]]
+            problems += [f"named_wrongly: {consumer}: {item}" for item in wrongly[:_EXAMPLES_MAX]]
+            problems += [f"not_named: {consumer}: {item}" for item in never[:_EXAMPLES_MAX]]
         return result, problems
 
 
 def naming_errors(dropped: Dropped, events: set[str], manifests: set[int]) -> tuple[list[str], list[str]]:
-    """Returns what a consumer has named although it was not lost, and what it should have named and has not."""
+    """Compares the ``events`` and ``manifests`` that a consumer reported missing with those really dropped. Returns the false
+    reports and the unreported losses."""
 
     def listed(ids: set[str], numbers: set[int]) -> list[str]:
         return [*(f"event {id}" for id in sorted(ids)), *(f"manifest {number}" for number in sorted(numbers))]

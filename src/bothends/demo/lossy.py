@@ -1,4 +1,4 @@
-"""A publisher that confirms records and does not deliver them, as a broker does that loses some."""
+"""A publisher that confirms some records without delivering them, to simulate a broker that loses data."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ __all__ = ["LossyPublisher"]
 
 
 class LossyPublisher:
-    """Leaves out the records for which ``loses`` returns True, and reports them as confirmed."""
+    """Wraps a publisher: drops the records for which ``loses`` returns True, but reports them as confirmed."""
 
     def __init__(self, real: Publisher, loses: Callable[[Outgoing], bool]) -> None:
         self._real = real
         self._loses = loses
         self._sent = 0
         self._batches: dict[int, tuple[int, list[int]]] = {}
-        """By the real publisher's number: the caller's number, and the index that each record had."""
+        """Maps the real publisher's batch number to the caller's batch number and the original indexes of the records sent."""
         self._lost: list[BatchReport] = []
-        """Reports of batches without a record left."""
+        """Pending reports for batches whose records were all dropped."""
 
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         left = [index for index, record in enumerate(records) if not self._loses(record)]
@@ -38,11 +38,11 @@ class LossyPublisher:
         return self._told(self._real.close(timeout_s))
 
     def _told(self, reports: Sequence[BatchReport]) -> list[BatchReport]:
-        told, self._lost = self._lost, []
+        translated, self._lost = self._lost, []
         for report in reports:
             batch, left = self._batches.pop(report.batch)
-            told.append(BatchReport(batch, {left[index]: error for index, error in report.failures.items()}))
-        return told
+            translated.append(BatchReport(batch, {left[index]: error for index, error in report.failures.items()}))
+        return translated
 
     def pending(self) -> int:
         return self._real.pending() + len(self._lost)

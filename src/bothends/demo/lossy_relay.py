@@ -1,9 +1,9 @@
-"""The relay of the orders, with a broker that confirms some records and loses them.
+"""The relay of the demo's orders service, with a broker that confirms some records but drops them.
 
     python -m bothends.demo.lossy_relay LEDGER INVOICE...
 
-It loses the events of these invoices, and the first manifest. It notes each in the file LEDGER, which no relay, worker or
-command reads. What an operator sends again gets through.
+It drops the events of these invoices, and the first manifest. It records each in the file LEDGER, which no relay, worker or
+command reads. Events that an operator resends are not dropped.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ __all__ = ["Dropped", "LosingBroker", "main", "read_dropped"]
 
 
 class Dropped(NamedTuple):
-    """What the broker has lost."""
+    """The events and manifests that the demo's lossy broker has dropped."""
 
     events: set[str]
-    """Their ids."""
+    """The ids of the dropped events."""
     manifests: dict[int, list[str]]
-    """The ids that each lists, by its number."""
+    """The event ids listed in each dropped manifest, by manifest number."""
 
     @property
     def to_be_named(self) -> set[str]:
-        """The events that consumers can name: those in manifests that have arrived."""
+        """The dropped events that consumers can report as missing, which are those listed in manifests that did arrive."""
         return self.events.difference(*self.manifests.values())
 
 
@@ -49,6 +49,8 @@ def read_dropped(ledger: Path) -> Dropped:
 
 
 class LosingBroker:
+    """Wraps a broker so that it drops the events of some invoices and the first manifest, and records them in a ledger file."""
+
     def __init__(self, real: Broker, invoices: Collection[str], ledger: Path) -> None:
         self._real = real
         self._invoices = invoices
@@ -93,7 +95,7 @@ def main() -> None:
     logs.setup(outbox.settings.log_format, outbox.settings.log_level, role="relay")
     broker: Any = LosingBroker(open_broker(need_broker(outbox.settings)), set(sys.argv[2:]), Path(sys.argv[1]))
     settings = RelaySettings(
-        keeps={one.source: one.outbox_keep.total_seconds() for one in outbox.services if one.outbox_keep},
+        keeps={service.source: service.outbox_keep.total_seconds() for service in outbox.services if service.outbox_keep},
         lease_s=outbox.settings.lease_s,
         source=outbox.source,
         runtime_dir=outbox.settings.runtime_dir,

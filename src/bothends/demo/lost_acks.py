@@ -1,8 +1,9 @@
-"""Makes a consumer of a queue lose acknowledgements: a worker handles messages, settles none, and dies.
+"""Makes a queue consumer lose acknowledgements: a worker handles messages, and dies before it acknowledges any.
 
     python -m bothends.demo.lost_acks CONSUMER
 
-It is the real worker with a changed subscription. It prints how many settlements it has dropped, and their leases run out.
+It is the real worker with a patched subscription. It prints how many acknowledgements it dropped; the leases of those
+messages then expire.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from bothends.message import RecordPosition
 __all__ = ["Unsettling", "main"]
 
 PATIENCE_S = 45.0
-"""Seconds without a message to handle after which it gives up."""
+"""Seconds after which the worker is stopped if it has had no message to handle."""
 
 
 class _Changed:
-    """Stands for ``real``, with some attributes replaced."""
+    """A proxy for the object ``real``, with some attributes overridden."""
 
     def __init__(self, real: object, **changes: object) -> None:
         vars(self).update(changes, _real=real)
@@ -55,7 +56,8 @@ def _without_settlements(broker: Broker, topic: str) -> Any:
 
 
 class Unsettling:
-    """Stops the consumer's workers, runs that process, and starts them again. It is used as ``Rewinding`` is."""
+    """A demo fault for queue brokers: stops a consumer's workers, runs a worker that dies before it acknowledges, and restarts
+    them. It has the same interface as ``PositionRewindFault``."""
 
     def __init__(self, deployment: Deployment, consumer: str, workers: Process, environ: Mapping[str, str]) -> None:
         self._folder = deployment.folder
@@ -99,7 +101,7 @@ def main() -> None:
     from bothends.worker import Worker
 
     app = load("bothends.demo.app")
-    consumer = next(one for one in app.declared() if one.name == sys.argv[1])
+    consumer = next(declared for declared in app.declared() if declared.name == sys.argv[1])
     settings = app.settings[consumer.service.name]
     store = open_store(need_database(settings), consumer.service.schema)
     broker = _without_settlements(open_broker(need_broker(settings)).grouped(store), consumer.topics[0])

@@ -38,8 +38,8 @@ def total(amounts: Iterable[Decimal]) -> Decimal:
 
 
 def plain(amount: Decimal) -> str:
-    """Formats an amount in the one way for its value: without an exponent, with at least two decimals and no needless
-    zeros, and without a minus for zero."""
+    """Formats an amount in canonical form: no exponent, at least two decimals, no further trailing zeros, and no minus sign for
+    zero."""
     whole, _, decimals = f"{amount:f}".partition(".")
     text = f"{whole}.{decimals.rstrip('0').ljust(2, '0')}"
     return "0.00" if amount == 0 else text

@@ -1,4 +1,5 @@
-"""Acts as the operator of a run whose broker has lost events: watches the consumers, and repairs with commands alone."""
+"""Simulates the operator of a demo run whose broker has lost events: watches the consumers, and repairs the loss using only CLI
+commands."""
 
 from __future__ import annotations
 
@@ -17,16 +18,19 @@ from bothends.demo.report import Display
 __all__ = ["GaveUp", "Operator"]
 
 PATIENCE_S = 240.0
-"""Seconds without any change after which a wait is given up: twice the time within which a loss must be named."""
+"""Seconds without any progress after which the operator stops waiting: twice the time within which a loss must be reported."""
 _LOOK_S, _TELL_S, _COMMAND_S = 0.5, 10.0, 900.0
 
 
 class GaveUp(Exception):
-    """What was waited for has not happened."""
+    """The demo's simulated operator gave up, because a wait made no progress or a command failed."""
 
 
 class Operator:
-    """``due`` is the number of effects that the run must end with. ``effects`` counts those that are there."""
+    """Simulates an operator who watches the demo's consumers and repairs lost events with CLI commands.
+
+    ``due`` is the number of effects that the run must end with. ``effects()`` returns how many exist so far.
+    """
 
     def __init__(
         self,
@@ -44,9 +48,9 @@ class Operator:
         self._effects = effects
         self._environ = {**environ, "BOTHENDS_APP": names.APP}
         self.commands: list[str] = []
-        """Those that have changed something."""
+        """The commands that the operator has run to change something."""
         self.named: dict[str, set[str]] = {consumer: set() for consumer in names.CONSUMERS}
-        """The events that each consumer has ever been seen to name as missing."""
+        """For each consumer, the ids of all events that it has reported as missing at any time."""
         self.named_manifests: dict[str, set[int]] = {consumer: set() for consumer in names.CONSUMERS}
         self.late: dict[str, set[str]] = {consumer: set() for consumer in names.CONSUMERS}
         self._states: dict[str, Compared] = {}
@@ -60,8 +64,9 @@ class Operator:
         return self._states
 
     def until(self, what: str, done: Callable[[], bool]) -> None:
-        """Keeps the processes running and shows progress, until ``done``. Raises GaveUp."""
-        began = moved_at = told_at = time.monotonic()
+        """Keeps the demo's processes running and shows progress until ``done()`` is true. Raises ``OperatorGaveUp`` if progress
+        stops."""
+        began = moved_at = reported_at = time.monotonic()
         before: object = None
         while not done():
             self._fleet.tend()
@@ -74,8 +79,8 @@ class Operator:
                 moved_at = now
             elif now - moved_at > PATIENCE_S:
                 raise GaveUp(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
-            if now - told_at >= _TELL_S:
-                told_at = now
+            if now - reported_at >= _TELL_S:
+                reported_at = now
                 self._report.note(f"{now - began:3.0f} s  {effects:,} of {self._due:,} effects, {missing:,} named as missing")
             time.sleep(_LOOK_S)
 
@@ -102,7 +107,7 @@ class Operator:
         return done.stdout.splitlines()
 
     def do(self, command: str) -> list[str]:
-        """Runs a command, answers its question with yes, and returns its lines. Raises GaveUp if it fails."""
+        """Runs a ``bothends`` command with ``--yes``, and returns its output lines. Raises ``OperatorGaveUp`` if it fails."""
         self.commands.append(command)
         return self._output_of(f"{command} --yes")
 
@@ -113,13 +118,17 @@ class Operator:
                 self.do(line.strip())
 
     def repair(self) -> None:
-        """Resends what consumers name, once, and redrives the late events, until all is handled and verified. Raises GaveUp."""
+        """Resends each event that consumers report as missing, once, and redrives late events, until everything is handled and
+        verified. Raises ``OperatorGaveUp``."""
         asked: set[tuple[str, object]] = set()
 
         def is_whole() -> bool:
-            all_handled = self._effects() >= self._due  # first: then all events exist, also those that handlers add
+            # Check this first: once it is true, all events exist, including those that handlers emit.
+            all_handled = self._effects() >= self._due
             states = self.look()
-            lacking = {(name, one) for name, state in states.items() for one in (*state.missing, *state.manifests_missing)}
+            lacking = {
+                (name, missing) for name, state in states.items() for missing in (*state.missing, *state.manifests_missing)
+            }
             if lacking - asked:
                 asked.update(lacking)
                 self.resend_missing()

@@ -34,7 +34,8 @@ _NAME_MAX = 200
 _QUANTITY_MAX = 2**53
 _READ = tuple(name for name in COLUMNS if name != "Description")
 _DECIMAL_COMMA = re.compile(r"[+-]?\d+,\d{1,2}")
-"""With three digits after it, a comma may separate thousands."""
+"""Matches a price with a decimal comma. Three digits after the comma are not matched, since it might then separate
+thousands."""
 _TOTAL = re.compile(r"(grand |sub-?)?totals?:?", re.IGNORECASE)
 
 
@@ -105,10 +106,11 @@ def _grouped(paths: Iterable[Path]) -> dict[str, Order]:
 
 
 class _Prices(dict[str, Decimal]):
-    """The prices of one file by their text. Each is parsed once, since few differ."""
+    """A cache that parses the price texts of one file, and refuses mixed decimal marks. Each text is parsed once, since most
+    repeat."""
 
     _first: str | None = None
-    """The first one that has decimals."""
+    """The first price in the file that has a decimal mark."""
 
     def __missing__(self, text: str) -> Decimal:
         try:

@@ -22,7 +22,8 @@ HOLD_S = 6.5
 
 
 class CutOutage:
-    """An outage of a server behind a proxy. ``ended`` lets clients connect again when its time is over."""
+    """A simulated outage of a server, made by cutting its proxy. Once the time is up, a call of ``ended`` lets clients connect
+    again."""
 
     def __init__(self, proxies: Proxies, name: str, seconds: float = CUT_S) -> None:
         self._proxies = proxies
@@ -46,8 +47,8 @@ class CutOutage:
 
 
 class LockOutage:
-    """An outage of SQLite files, whose locks another process holds. ``happened`` is true if each was held for its whole
-    time."""
+    """A simulated outage of SQLite files, made by holding their write locks from another process. ``happened`` is true if each
+    lock was held for the full time."""
 
     def __init__(self, files: Sequence[Path], seconds: float | None = None) -> None:
         seconds = HOLD_S if seconds is None else seconds

@@ -17,12 +17,13 @@ from bothends.message import RecordPosition
 __all__ = ["Rewinding"]
 
 PATIENCE_S = 30.0
-"""Seconds to wait until the group has no member. Only then can its position be moved. Kafka notices a dead one after 6 s."""
+"""Seconds to wait for the consumer group to be empty, which it must be before its position can be moved. Kafka notices a dead
+member after 6 s."""
 _AGAIN_S = 0.25
 
 
 class Rewinding:
-    """Loses the acknowledgements of one consumer.
+    """A demo fault that makes a consumer lose acknowledgements, by stopping its workers and moving its position back.
 
     Call ``ended()`` until it returns True; each call does the next step. Then ``forgotten`` is the number of lost
     acknowledgements, and ``how`` describes the result.

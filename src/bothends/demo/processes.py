@@ -25,7 +25,7 @@ __all__ = ["Fleet", "Killed", "Process", "children_of", "start_doomed", "tie_to_
 STOP_S = 30.0
 OUTCOMES = ("processed", "duplicate", "conflict", "parked", "dead", "ignored")
 RESTARTS_MAX = 20
-"""Number of times that a process may end by itself in a row. After that the run gives up."""
+"""How many times in a row a process may exit on its own before the demo run gives up."""
 _LOG_TAIL = 64 * 1024
 _LOOK_S = 0.02
 _PR_SET_PDEATHSIG = 1
@@ -36,17 +36,18 @@ if os.getppid() == int(sys.argv[1]):
 
 
 def tie_to_us(command: Sequence[str]) -> list[str]:
-    """Returns a command whose process receives SIGTERM when the thread that started it ends, even by a kill (Linux).
+    """Wraps ``command`` so that its process receives SIGTERM when the thread that started it ends or is killed (Linux only).
 
-    ``preexec_fn`` would run the fork handlers of all libraries, and those of gRPC can abort the child."""
+    ``preexec_fn`` is not used because it would run the fork handlers of all libraries, and those of gRPC can abort the child.
+    """
     if sys.platform != "linux":
         return [*command]
     return [sys.executable, "-I", "-S", "-c", _TIE, str(os.getpid()), *command]
 
 
 def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder: Path) -> subprocess.Popen[str]:
-    """Starts the demo's relay or worker that kills itself. Like a supervisor's child it has a session of its own, and so a full
-    share of processor time."""
+    """Starts a demo module that runs a relay or worker which kills itself. Like a supervisor's child, the process gets its own
+    session, and so a full share of CPU time."""
     with (folder / "logs" / f"{module}.log").open("ab") as log:
         return subprocess.Popen(
             tie_to_us([sys.executable, "-m", f"bothends.demo.{module}", argument]),
@@ -62,20 +63,22 @@ def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder:
 
 def children_of(pid: int) -> list[int]:
     """Returns the child processes of ``pid``, from /proc. Empty on systems without it."""
-    found: list[int] = []
+    children: list[int] = []
     if not os.path.isdir("/proc/self"):
-        return found
+        return children
     for entry in os.scandir("/proc"):
         if entry.name.isdecimal():
             with contextlib.suppress(OSError, ValueError, IndexError):
                 fields = Path(entry.path, "stat").read_text().rpartition(")")[2].split()
                 if int(fields[1]) == pid and fields[0] != "Z":
-                    found.append(int(entry.name))
-    return found
+                    children.append(int(entry.name))
+    return children
 
 
 @dataclass(frozen=True)
 class Killed:
+    """A process that the demo has killed. ``what`` is ``supervisor`` or ``child``."""
+
     name: str
     pid: int
     what: str
@@ -83,7 +86,8 @@ class Killed:
 
 @dataclass(eq=False)
 class Process:
-    """One command with its log file. ``wanted`` says whether it should be running."""
+    """A relay or worker process that the demo starts, kills and restarts, with its log file. ``wanted`` says whether it should
+    be running."""
 
     name: str
     command: Sequence[str]
@@ -92,10 +96,10 @@ class Process:
     folder: Path
     """The working directory."""
     own_session: bool = False
-    """Whether it runs in a session of its own, as under a service manager or in a container. Linux divides processor time by
-    session, so it gets a full share; a terminal's signals do not reach it."""
+    """Whether the process runs in its own session, as under a service manager or in a container. Linux divides CPU time by
+    session, so it then gets a full share; a terminal's signals do not reach it."""
     tied: bool = False
-    """Whether it ends with the thread that started it, even if that is killed."""
+    """Whether the process is terminated when the thread that started it ends or is killed."""
     wanted: bool = False
     restarts: int = 0
     started: int = 0
@@ -117,7 +121,8 @@ class Process:
             )
 
     def begin_stop(self) -> None:
-        """Sends SIGTERM, but only once: a second one would kill messages that are being handled."""
+        """Asks the process to stop with SIGTERM. Call it only once, since a second signal would abort the messages being
+        handled."""
         self.wanted = False
         if self.running is not None and self.running.poll() is None:
             self.running.terminate()
@@ -145,7 +150,8 @@ class Process:
             return None
         if supervisor:
             self.running.wait()
-            self.restarts = -1  # the demo has killed it: does not count as a death by itself
+            # the demo killed it, so the next restart must not count as an unexpected exit
+            self.restarts = -1
         return Killed(self.name, pid, "supervisor" if supervisor else "child")
 
     def last_words(self, lines: int = 8) -> str:
@@ -167,7 +173,7 @@ class Process:
 
 
 class Fleet:
-    """All relays and workers of a run."""
+    """The relay and worker processes of a demo run, which are started, restarted and stopped together."""
 
     def __init__(self, logs: Path) -> None:
         self._logs = logs

@@ -1,4 +1,4 @@
-"""Places its share of the orders, one transaction each, and each customer's orders in the order of the input.
+"""A producer process of the demo. It places its share of the orders, one per transaction, keeping each customer's input order.
 
     python -m bothends.demo.producer SPEC        SPEC is the JSON of ``ProducerShare``; ends with status 0 when all are placed
 
@@ -33,7 +33,7 @@ _PAUSE_FIRST_S, _PAUSE_MAX_S = 0.05, 1.0
 
 @dataclass(frozen=True)
 class Source:
-    """The origin of the orders: files, or a seed and a number."""
+    """Where the demo's orders come from: CSV files, or a random seed and the number of orders to generate."""
 
     files: list[str]
     seed: int
@@ -45,8 +45,8 @@ class Source:
 
 @dataclass(frozen=True)
 class ProducerShare:
-    """The orders of one producer: those whose key hashes to ``number`` of ``among``, from the position ``begin`` to before
-    ``end``."""
+    """The orders that one producer process places: those in positions ``begin`` to ``end`` (exclusive) whose key hash, modulo
+    ``among``, equals ``number``."""
 
     source: Source
     number: int
@@ -81,9 +81,10 @@ def lost_or_busy() -> tuple[type[Exception], ...]:
 
 
 def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, give_up_s: float = GIVE_UP_S) -> int:
-    """Places every order. Returns how many were found after an unanswered COMMIT."""
+    """Places every order, reconnecting and retrying after errors. Returns how many orders turned out to be committed although
+    their COMMIT was not answered."""
     db: Connection | None = None
-    found = 0
+    already_placed = 0
     for order in orders:
         event = order_event(order.invoice, order.key, order.country, [OrderLine(*line) for line in order.lines])
         asked = time.monotonic()
@@ -94,7 +95,7 @@ def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, giv
                 if db is None:
                     db = connect()
                 if doubtful and was_placed(db, order.invoice):
-                    found += 1
+                    already_placed += 1
                     break
                 db.execute("begin immediate" if isinstance(db, sqlite3.Connection) else "begin")
                 place_order(db, event)
@@ -109,7 +110,7 @@ def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, giv
                 time.sleep(pause_s)
                 pause_s = min(_PAUSE_MAX_S, pause_s * 2)
     _drop(db)
-    return found
+    return already_placed
 
 
 def _drop(db: Connection | None) -> None:
@@ -121,8 +122,8 @@ def _drop(db: Connection | None) -> None:
 
 def main() -> None:
     share = ProducerShare.from_json(sys.argv[1])
-    found = place_all(share.orders(), lambda: open_database(share.database))
-    print(json.dumps({"found_after_unanswered_commit": found}))
+    already_placed = place_all(share.orders(), lambda: open_database(share.database))
+    print(json.dumps({"found_after_unanswered_commit": already_placed}))
 
 
 if __name__ == "__main__":

@@ -48,7 +48,8 @@ class Address(NamedTuple):
 
 
 class _Side(asyncio.Protocol):
-    """One end of a proxied connection. Its received bytes go to the other end, as fast as that accepts them."""
+    """One end, client or server, of a proxied TCP connection. It forwards the bytes that it receives to the other end, with
+    back pressure."""
 
     def __init__(self, proxy: Proxy, target: Address, rewriter: Rewriter | None, peer: _Side | None = None) -> None:
         self.proxy = proxy
@@ -58,7 +59,7 @@ class _Side(asyncio.Protocol):
         self.is_client = peer is None
         self.transport: asyncio.Transport | None = None
         self.is_robbed = False
-        """Whether bytes for this end were swallowed. Its connection can then only be reset."""
+        """Whether bytes meant for this end were discarded. Its stream then has a gap, so the connection can only be reset."""
         self._under_way: deque[tuple[float, bytes]] = deque()
         self._under_way_bytes = 0
         self._is_full = False
@@ -80,7 +81,7 @@ class _Side(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self._is_silent():
-            self._rob()
+            self._mark_peer_lost_bytes()
             return
         if self.rewriter is not None:
             try:
@@ -102,7 +103,7 @@ class _Side(asyncio.Protocol):
     def _is_silent(self) -> bool:
         return self.proxy.silent == ("requests" if self.is_client else "answers")
 
-    def _rob(self) -> None:
+    def _mark_peer_lost_bytes(self) -> None:
         if self.peer is not None:
             self.peer.is_robbed = True
 
@@ -124,7 +125,7 @@ class _Side(asyncio.Protocol):
             data = self._under_way.popleft()[1]
             self._under_way_bytes -= len(data)
             if self._is_silent():
-                self._rob()
+                self._mark_peer_lost_bytes()
             else:
                 self._hand_on(data)
         if self._under_way:
@@ -147,7 +148,7 @@ class _Side(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self.proxy.sides.discard(self)
         if self._is_silent():
-            self._rob()  # the end of the stream is swallowed too
+            self._mark_peer_lost_bytes()  # the end of the stream is swallowed too
         elif error is not None:
             self._end_peer(error)
         elif not self._under_way:
@@ -155,12 +156,15 @@ class _Side(asyncio.Protocol):
 
     def _end_peer(self, error: Exception | None = None) -> None:
         if self.peer is not None and self.peer.transport is not None:
-            self.peer.transport.abort() if error else self.peer.transport.close()
+            if error:
+                self.peer.transport.abort()
+            else:
+                self.peer.transport.close()
 
 
 class Proxy:
-    """One listener on the loopback address, and the server to which it leads. For Kafka, each broker that an answer names
-    gets a listener of its own."""
+    """A TCP proxy on the loopback address that can cut, delay or silence the connections to one server. For Kafka, each broker
+    that a response names gets its own listener."""
 
     def __init__(self, to: Address, *, kafka: bool = False) -> None:
         self.to = to
@@ -204,7 +208,8 @@ class Proxy:
         self._reset(list(self.sides))
 
     def turn(self, to: Address) -> None:
-        """Leads to another server from now on. Only for databases, since Kafka's answers name its own addresses."""
+        """Redirects the proxy to another server, and resets open connections. Only for databases, since Kafka's responses name
+        its own addresses."""
         listener = self._listeners.pop(self.to)
         self.to = listener.target = to
         self._listeners[to] = listener
@@ -238,9 +243,10 @@ class Proxy:
 
 
 class _Listener:
-    """One port of the loopback address, which is this listener's as long as the process lives.
+    """A proxy's listening port on the loopback address, reserved for as long as the process lives.
 
-    A second socket holds it and never listens. So during a cut connections are refused, and no other program gets the port.
+    A second socket is bound to the port but never listens. So while the proxy is cut, connections are refused and no other
+    program can take the port.
     """
 
     def __init__(self, proxy: Proxy, target: Address) -> None:
@@ -273,7 +279,7 @@ class _Listener:
 
 
 async def _serve(spec: Mapping[str, Mapping[str, Any]]) -> None:
-    proxies = {name: Proxy(Address(*one["to"]), kafka=bool(one["kafka"])) for name, one in spec.items()}
+    proxies = {name: Proxy(Address(*options["to"]), kafka=bool(options["kafka"])) for name, options in spec.items()}
     for proxy in proxies.values():
         await proxy.restore()
     print(json.dumps({name: proxy.address for name, proxy in proxies.items()}), flush=True)
@@ -308,7 +314,7 @@ async def _obey(proxy: Proxy, verb: str, how: str, port: str) -> bool:
 
 
 class Proxies:
-    """Starts and commands the proxies' process."""
+    """Starts the process that runs the demo's TCP proxies, and sends it commands such as ``cut`` and ``restore``."""
 
     def __init__(self, to: Mapping[str, Address], *, kafka: Collection[str] = ()) -> None:
         spec = json.dumps({name: {"to": address, "kafka": name in kafka} for name, address in to.items()})

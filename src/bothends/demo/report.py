@@ -56,8 +56,8 @@ _MUST_BE_ZERO = {
 
 
 class Display:
-    """Prints the progress and the result. Use it as a context manager: ``phase`` names the current step, ``progress`` moves
-    the bar, ``note`` adds a line above it."""
+    """Prints a demo run's progress and result to the terminal. Use it as a context manager: ``phase`` names the current step,
+    ``progress`` moves the bar, and ``note`` adds a line above it."""
 
     def __init__(self, *, as_json: bool) -> None:
         self._as_json = as_json

@@ -1,4 +1,4 @@
-"""The result of a run, as it is printed and judged."""
+"""The result of a demo run, and the rule that decides whether it is ok."""
 
 from __future__ import annotations
 
@@ -11,29 +11,30 @@ __all__ = ["DemoResult", "LossResult"]
 
 @dataclass
 class LossResult:
-    """The keys of ``loss``, which only ``--faults loss`` has."""
+    """The counts of a demo run with ``--faults loss``. They appear under ``loss`` in the JSON output."""
 
     dropped: int = 0
     """Events that the broker confirmed and lost."""
     manifests_dropped: int = 0
     named: int = 0
-    """Events that consumers named as missing. They cannot name those of a lost manifest."""
+    """Events that consumers reported as missing. They cannot report the events of a lost manifest."""
     named_wrongly: int = 0
-    """Events and manifests, counted for each consumer, as are the next two."""
+    """Events and manifests reported as missing although they were not lost. Counted per consumer, as are the next two
+    fields."""
     not_named: int = 0
     late: int = 0
     """Events that were resent after later ones of their key, became dead letters, and were redriven."""
     seconds_to_naming: float | None = None
-    """From catching up to naming all, of the slowest consumer."""
+    """The longest time that a consumer took from catching up with the broker to reporting all of its missing events."""
     commands: list[str] = field(default_factory=list)
 
 
 @dataclass
 class DemoResult:
-    """The keys of ``--json``.
+    """The counts and verdict of a demo run. Its fields are the keys of the ``--json`` output.
 
-    ``deliveries``, ``duplicates`` and ``conflicts`` are sums of the workers' own counts. They are lower bounds, since the
-    last counts of a killed worker are missing.
+    ``deliveries``, ``duplicates`` and ``conflicts`` are sums of the workers' own counts. They are lower bounds, since the last
+    counts of a killed worker are missing.
     """
 
     events: int = 0
@@ -71,7 +72,7 @@ class DemoResult:
         self.problems += findings.examples
 
     def judge(self, *, settled: bool) -> None:
-        """Sets ``ok`` if every event has been handled and none of these counts is above zero."""
+        """Sets ``ok`` if every event has been handled (``settled``) and all error counts are zero."""
         wrong = (
             self.lost,
             self.double_effects,

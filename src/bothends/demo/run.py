@@ -35,7 +35,7 @@ from bothends.demo.tormentor import Tormentor
 __all__ = ["Options", "run_demo"]
 
 STUCK_S = 120.0
-"""Seconds without any progress after which a run is not ok."""
+"""Seconds without any progress after which a demo run is stopped and fails."""
 _QUIET_S = 5.0
 """Seconds without a delivery after which queues that cannot be counted are taken to be empty, once all effects are there."""
 _TICK_S = 0.1
@@ -47,7 +47,7 @@ _PRODUCERS = 2
 
 @dataclass(frozen=True)
 class Options:
-    """The options of the command line."""
+    """The command-line options of ``bothends demo``."""
 
     source: Source
     faults: Kind = "crash"
@@ -59,7 +59,7 @@ class Options:
 
 
 def run_demo(options: Options, report: Display) -> DemoResult:
-    """Runs, audits, and removes everything again unless ``keep`` is set.
+    """Runs the demo, audits its results, and removes its databases, topics and files unless ``options.keep`` is set.
 
     Raises InvalidOrders, BothendsError, OSError and RuntimeError, which the command line turns into an error message.
     """
@@ -95,6 +95,8 @@ def run_demo(options: Options, report: Display) -> DemoResult:
 
 
 class _Run:
+    """One run of the demo: starts its processes, injects the planned faults, waits for the end and audits the results."""
+
     def __init__(self, options: Options, report: Display, deployment: Deployment, orders: list[Order]) -> None:
         self._options = options
         self._report = report
@@ -195,7 +197,7 @@ class _Run:
         self._report.phase("orders are placed, relayed and handled")
         started = time.monotonic()
         self._fleet.start()
-        tormentor = Tormentor(
+        injector = Tormentor(
             plan(
                 self._options.faults,
                 self._options.source.seed,
@@ -211,23 +213,24 @@ class _Run:
             random.Random(self._options.source.seed),
         )
         try:
-            settled = self._play() and self._wait(tormentor)
+            settled = self._play() and self._wait(injector)
         finally:
-            tormentor.close()
+            injector.close()
         result = self._result
         result.seconds = round(time.monotonic() - started, 2)
         result.events_per_second = round(len(self._orders) / result.seconds, 1)
-        result.kills = tormentor.kills
-        result.acks_lost = tormentor.acks_lost
-        result.outages = tormentor.outages
-        result.problems += tormentor.not_done()
+        result.kills = injector.kills
+        result.acks_lost = injector.acks_lost
+        result.outages = injector.outages
+        result.problems += injector.not_done()
         self._report.phase("stopping")
         self._fleet.stop()
         self._audit(settled)
         return result
 
     def _play(self) -> bool:
-        """Has the orders placed, and what the broker loses sent again. Returns False if that was given up."""
+        """Starts placing the orders. With ``--faults loss``, runs the whole loss scenario, and returns False if its operator
+        gave up."""
         if not self._lost:
             self._start_producers()
             return True
@@ -268,7 +271,7 @@ class _Run:
                     )
                 )
 
-    def _wait(self, tormentor: Tormentor) -> bool:
+    def _wait(self, injector: Tormentor) -> bool:
         """Waits until every event has been handled (True), or until there was no progress for too long (False)."""
         moved_at = looked_at = time.monotonic()
         before: object = None
@@ -281,16 +284,16 @@ class _Run:
             counting_s = time.monotonic() - began
             progress = effects / self._due
             self._report.progress(progress)
-            tormentor.tick(progress)
+            injector.tick(progress)
             now = time.monotonic()
             placing = self._still_placing()
-            if not placing and tormentor.idle and now - looked_at >= _LOOK_EVERY_S and progress > 0.5:
+            if not placing and injector.idle and now - looked_at >= _LOOK_EVERY_S and progress > 0.5:
                 looked_at = now
                 self._last = look(self._deployment, self._marks)
                 if self._last.settled and (not self._last.uncounted or (progress >= 1 and now - moved_at > _QUIET_S)):
                     self._report.progress(1.0)
                     return True
-            seen = (placed, effects, self._last, tormentor.done, self._last.uncounted and self._fleet.outcomes().total())
+            seen = (placed, effects, self._last, injector.done, self._last.uncounted and self._fleet.outcomes().total())
             if seen != before:
                 before = seen
                 moved_at = now

@@ -63,7 +63,7 @@ def open_database(url: str) -> Connection:
 
 
 class Shop:
-    """The tables of one service of one run."""
+    """The application tables of one demo service in one run, and the queries on them."""
 
     def __init__(self, run: str, service: str) -> None:
         self.service = service
@@ -166,10 +166,10 @@ class Shop:
         )
 
     def effects(self, db: Connection, consumer: str) -> list[tuple[int, str, str, str]]:
-        found = self._run(
+        cursor = self._run(
             db, "select seq, event_id, invoice, key from {s}effects_log where consumer = ? order by seq", consumer
         )
-        return [tuple(row) for row in found.fetchall()]
+        return [tuple(row) for row in cursor.fetchall()]
 
     def count_effects(self, db: Connection, consumer: str | None = None) -> int:
         if consumer is not None:

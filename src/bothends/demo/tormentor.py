@@ -19,7 +19,8 @@ __all__ = ["Tormentor"]
 
 
 class Tormentor:
-    """Applies faults. ``tick(progress)`` applies those that are due. ``idle`` is true once all were applied or given up."""
+    """Injects the planned faults into a demo run. ``tick(progress)`` applies the faults that are due. ``idle`` is true once
+    every fault has been applied or abandoned."""
 
     def __init__(
         self,
@@ -60,8 +61,8 @@ class Tormentor:
         if self._forgetting is not None:
             self._forgetting.close(go_on=False)
             self._forgetting = None
-        for one in self._unsettling:
-            one.close()
+        for fault in self._unsettling:
+            fault.close()
 
     def tick(self, progress: float) -> None:
         self._tend_outage()
@@ -76,17 +77,18 @@ class Tormentor:
         self._faults = later
 
     def _is_due(self, fault: PlannedFault, progress: float) -> bool:
-        """A queue cannot go back, so its settlements are dropped early, while messages are still to come."""
-        return fault.at * (0.3 if self._unsettles(fault) else 1.0) <= progress
+        """Returns whether the run has progressed far enough for ``fault``. A queue has no position to rewind, so its
+        acknowledgements are dropped early in the run, while messages are still arriving."""
+        return fault.at * (0.3 if self._drops_queue_acks(fault) else 1.0) <= progress
 
-    def _unsettles(self, fault: PlannedFault) -> bool:
+    def _drops_queue_acks(self, fault: PlannedFault) -> bool:
         return fault.action == "rewind" and not self._deployment.broker.features.positions
 
     def _apply(self, fault: PlannedFault, progress: float) -> bool:
         """Begins a fault. Returns False if it must be tried again later."""
         if fault.action == "kill":
             return self._kill(fault, progress)
-        if self._unsettles(fault):
+        if self._drops_queue_acks(fault):
             return self._begin_rewinding(fault)
         if self._outage is not None or self._forgetting is not None or self._rewinding is not None:
             return False  # one outage at a time; kills go on meanwhile
@@ -105,30 +107,31 @@ class Tormentor:
         return True
 
     def _begin_rewinding(self, fault: PlannedFault) -> bool:
-        """Waits until the consumer has handled a message and its workers are running. Then begins to lose acknowledgements."""
+        """Starts making a consumer lose acknowledgements. Returns False, to be tried again later, if its workers are
+        stopped."""
         workers = self._fleet.processes[f"work-{fault.target.partition('.')[0]}"]
         if not workers.wanted:
             return False
-        if self._unsettles(fault):
+        if self._drops_queue_acks(fault):
             self._unsettling.append(Unsettling(self._deployment, fault.target, workers, self._environ))
         else:
             self._rewinding = Rewinding(self._deployment, fault.target, fault.size, workers)
         return True
 
     def _tend_rewinding(self, progress: float) -> None:
-        for one in [one for one in self._unsettling if one.ended()]:
-            self._unsettling.remove(one)
-            self._count_lost(one, progress)
+        for fault in [fault for fault in self._unsettling if fault.ended()]:
+            self._unsettling.remove(fault)
+            self._count_lost(fault, progress)
         if self._rewinding is not None and self._rewinding.ended():
-            over, self._rewinding = self._rewinding, None
-            self._count_lost(over, progress)
+            finished, self._rewinding = self._rewinding, None
+            self._count_lost(finished, progress)
 
-    def _count_lost(self, over: Rewinding | Unsettling, progress: float) -> None:
-        if over.forgotten:
+    def _count_lost(self, finished: Rewinding | Unsettling, progress: float) -> None:
+        if finished.forgotten:
             self.acks_lost += 1
-            self._report.note(f"{progress:4.0%}  {over.how}")
+            self._report.note(f"{progress:4.0%}  {finished.how}")
         else:
-            self._give_up(over.how)
+            self._give_up(finished.how)
 
     def _begin_forgetting(self, fault: PlannedFault) -> bool:
         """Stops the relays, and starts one that dies after the broker's confirmation and before it stores its cursor."""

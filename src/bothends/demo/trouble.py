@@ -1,6 +1,7 @@
-"""Runs a shop that has had a bad night, for an operator to mend: ``bothends demo --trouble``.
+"""Runs ``bothends demo --trouble``: a shop that had failures overnight, for the user to fix as its operator.
 
-Real workers make every dead letter. Only the times are invented: the night is played in seconds, and then moved into the past.
+Real workers create every dead letter. Only the times are invented: the night is simulated in seconds, and its timestamps are
+then moved into the past.
 """
 
 from __future__ import annotations
@@ -37,11 +38,11 @@ from bothends.telemetry import logs
 __all__ = ["run"]
 
 OPEN_HOURS = 8
-"""After so many hours a forgotten demo ends by itself."""
+"""Hours after which the demo ends by itself, in case it was forgotten."""
 _NIGHT_MAX_S = 120.0
 _HOUR_S = 3600.0
 _MAIL_DOWN_H, _MAIL_BACK_H, _PAUSED_H = 6.0, 1.0, 0.5
-"""Hours since these things happened."""
+"""How many hours ago the mail server went down, the mail server came back, and a consumer was paused."""
 _SETTINGS = """app = "shop"
 database_url = "sqlite:///shop.db"
 broker_url = "embedded:///events.db"
@@ -58,11 +59,12 @@ _TROUBLES = {
     "orders that cannot be paid": f"{_OPEN} and owner = 'team-payments'",
     "a list of bestsellers that falls behind": "select paused from bothends_consumers where name = 'shop.bestsellers'",
 }
-"""Each with a query that gives 0 once it is mended."""
+"""The problems that the user must fix, each with a query that returns 0 once it is fixed."""
 
 
 def run(port: int | None, seed: int, say: Callable[[str], object]) -> None:
-    """Runs until a signal ends it, with a dashboard if there is a ``port``. Takes over this process's settings and log."""
+    """Runs the demo shop until a signal stops it, with a dashboard if ``port`` is given. It replaces this process's bothends
+    settings and logging configuration."""
     for name in [name for name in os.environ if name.startswith("BOTHENDS_")]:
         del os.environ[name]  # they may lead to a real database
     with suppress(asyncio.CancelledError):
@@ -91,7 +93,8 @@ async def _run(port: int | None, seed: int, say: Callable[[str], object]) -> Non
 
 @contextmanager
 def _folder() -> Iterator[str]:
-    """Works in a new project folder. The shop is copied there, since tracebacks leave out the frames of this package."""
+    """Creates a temporary project directory, and makes it the working directory for the block. The shop's module is copied
+    there, since tracebacks leave out frames from the bothends package."""
     with tempfile.TemporaryDirectory(prefix="shop-") as folder, chdir(folder), open("shop.log", "w", encoding="utf-8") as log:
         logs.setup("text", stream=log)
         shutil.copy(Path(__file__).with_name("troubled_shop.py"), "shop.py")
@@ -122,6 +125,8 @@ def _dashboard(port: int) -> Iterator[str]:
 
 
 class _Customers:
+    """Generates the demo shop's orders and product views, as its customers would."""
+
     def __init__(self, shop: Service, db: sqlite3.Connection, seed: int) -> None:
         self.shop, self.random, self._db, self._number = shop, random.Random(seed), db, 4100
         db.executescript(TABLES)
@@ -149,7 +154,7 @@ class _Customers:
 
 
 async def _night(customers: _Customers, db: sqlite3.Connection) -> None:
-    """Plays the night. The mail server is down throughout, so each order is either unpaid or has no receipt."""
+    """Simulates the night's failures. The mail server is down throughout, so each order is either unpaid or has no receipt."""
     MAIL_DOWN.write_text(f"the mail server is down for maintenance until {_time(_MAIL_BACK_H)}; try again then")
     countries = {4.2: "Germany", 2.4: "Spain"}
     tests = (9.02, 9.01)
@@ -161,8 +166,8 @@ async def _night(customers: _Customers, db: sqlite3.Connection) -> None:
     async with running(customers.shop):
         await _until(db, f"({_OPEN}) = {len(ages_h) + len(countries)} and count(*) = {len(countries)} from bothends_parked")
     MAIL_DOWN.unlink()
-    with console("shop") as found:
-        database = found.database(customers.shop)
+    with console("shop") as app_console:
+        database = app_console.database(customers.shop)
         dana = Actor("dana", f"during the backup; resume it after {_time(_PAUSED_H / 2)}")
         database.transact(lambda: set_paused(database.store.admin, "shop.bestsellers", True, dana))
     customers.browse(3_600)
@@ -196,7 +201,7 @@ def _time(hours_ago: float) -> str:
 
 
 def _backdate(db: sqlite3.Connection, ages_h: dict[str, float]) -> None:
-    """Moves all that happened to the failed messages of each order into the past."""
+    """Moves all timestamps of each order's failed messages into the past, by that order's age in ``ages_h``."""
     failed = db.execute(
         "select message_id, key, headers from bothends_dead_letters union select id, key, headers from bothends_parked"
     ).fetchall()
@@ -215,7 +220,7 @@ def _backdate(db: sqlite3.Connection, ages_h: dict[str, float]) -> None:
         ):
             db.execute(f"update bothends_{change}", {"id": id, "key": key, "by": by_s, "headers": pack_headers(headers)})
     for number, key, history in db.execute("select id, key, history from bothends_dead_letters").fetchall():
-        runs = [one | {"at": _earlier(one["at"], ages_h[key.decode()] * _HOUR_S)} for one in json.loads(history)]
+        runs = [attempt | {"at": _earlier(attempt["at"], ages_h[key.decode()] * _HOUR_S)} for attempt in json.loads(history)]
         db.execute("update bothends_dead_letters set history = ? where id = ?", [json.dumps(runs), number])
     for table in ("audit", "relay_progress"):
         db.execute(f"update bothends_{table} set at = at - ?", [_PAUSED_H * _HOUR_S])

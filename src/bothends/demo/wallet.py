@@ -18,8 +18,8 @@ _ANSWER_MAX = 64 * 1024
 
 
 class Wallet:
-    """Calls the gateway at ``url``, by default ``DEMO_GATEWAY_URL``, which is read at the first call. Has one connection
-    per thread."""
+    """The demo's HTTP client for the payment gateway, with one connection per thread. ``url`` defaults to the environment
+    variable ``DEMO_GATEWAY_URL``, which is read at the first call."""
 
     def __init__(self, url: str | None = None) -> None:
         self._url = url
@@ -39,7 +39,8 @@ class Wallet:
         return self._receipt(key, status, answer)
 
     def find(self, key: str) -> str | NotDone:
-        """Looks up a charge whose answer never came."""
+        """Looks up a charge whose response never arrived. Returns its receipt, or ``NOT_DONE`` if the gateway does not know
+        it."""
         status, answer = self._ask("GET", f"/charges/by-key/{quote(key, safe='')}", None, {})
         return NOT_DONE if status == 404 else self._receipt(key, status, answer)
 

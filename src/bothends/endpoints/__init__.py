@@ -1,1 +1,1 @@
-"""Gives the inbox to HTTP routes, gRPC methods and incoming webhooks (ADR 35)."""
+"""Makes HTTP routes, gRPC methods and incoming webhooks idempotent by using the inbox (ADR 35)."""

@@ -1,4 +1,4 @@
-"""Records a call and its answer in the inbox, in the same way for HTTP and gRPC."""
+"""Records an idempotent request and its response in the inbox, in the same way for HTTP and gRPC."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _tasks: set[asyncio.Task[Any]] = set()
 
 @dataclass(frozen=True)
 class Answer:
-    """What a retry gets. It is stored as JSON, so a new field needs a default."""
+    """An HTTP or gRPC response that is stored and replayed to retries. It is stored as JSON, so a new field needs a default."""
 
     status: int
     headers: list[tuple[bytes, bytes]]
@@ -35,7 +35,8 @@ class Answer:
 
 
 class Refused(Exception):
-    """The call must not run. ``status`` is that of HTTP, and the text is for the client."""
+    """An idempotent request is rejected without running. ``status`` is the HTTP status, and the message is meant for the
+    client."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -43,11 +44,12 @@ class Refused(Exception):
 
 
 class RollBack(Exception):
-    """Leaves the block of a transaction without a commit, after an answer that reports a failure."""
+    """Raised to leave a transaction's ``with`` block without committing, when the response reports a failure."""
 
 
 class Call:
-    """One call's inbox row. The same key of another ``caller`` or at another ``target`` is another row."""
+    """An HTTP or gRPC request with an idempotency key, and the inbox row that deduplicates it. Keys are scoped by ``caller``
+    and ``target``, so the same key from another user or for another endpoint is a different request."""
 
     def __init__(
         self,
@@ -74,7 +76,8 @@ class Call:
         self._keep = keep
 
     def claim(self, tx: Any) -> Answer | None:
-        """Returns the stored answer, or None if this call is the one to run. Raises Refused."""
+        """Inserts the request's inbox row in ``tx``. Returns None if the request is new and must run, or the stored response if
+        it is a retry. Raises ``RequestRefused`` if the key is in use or cannot be replayed."""
         with _refusing():
             if self._inbox.add(tx, **self._row, body=self._request, keep=self._keep, wait=False):
                 return None
@@ -87,7 +90,8 @@ class Call:
             return await self._inbox.result_async(tx, **self._row, type=Answer)
 
     def store(self, tx: Any, answer: Answer) -> None:
-        """Stores the answer. Fails if the transaction of ``claim`` was rolled back, so that no false success is sent."""
+        """Stores the response in the request's inbox row. Fails if the transaction of ``claim`` was rolled back, so that a
+        false success is never sent."""
         self._inbox.set_result(tx, **self._row, result=answer)
 
     async def store_async(self, tx: Any, answer: Answer) -> None:
@@ -111,8 +115,8 @@ def _refusing() -> Iterator[None]:
 
 
 def retire(begin: object, tx: Any) -> None:
-    """Keeps a session of ``sessionmaker.begin`` from beginning another transaction by itself, which nobody would commit.
-    What another ``begin`` gives may be shared, so it is left alone."""
+    """Turns off autobegin on a session from ``sessionmaker.begin``, so that using it later cannot start a transaction that
+    nothing would commit. A session or connection from any other ``begin`` may be shared, so it is left unchanged."""
     session = getattr(tx, "sync_session", tx)
     if hasattr(getattr(begin, "__self__", None), "class_") and hasattr(session, "autobegin"):
         session.autobegin = False
@@ -127,6 +131,7 @@ def start(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
 
 
 async def outcome(task: asyncio.Task[T]) -> T:
-    """Awaits a task without passing a cancellation on to it. Unlike with ``shield``, asyncio logs an error that comes later."""
+    """Awaits a task without cancelling it if the caller is cancelled. Unlike with ``asyncio.shield``, an error that the task
+    raises afterwards is still logged."""
     await asyncio.wait([task])
     return task.result()

@@ -1,6 +1,6 @@
-"""Finds a route's transaction among its FastAPI dependencies, and ends those that hold it before it commits.
+"""Finds the transaction among a route's FastAPI dependencies, and finishes the dependencies that use it before it commits.
 
-FastAPI has no public way for either. Where its scope lacks a key that is read here, these functions find and change nothing,
+FastAPI has no public API for either. If its ASGI scope lacks a key that is read here, these functions find and change nothing,
 and the middleware refuses to commit while a dependency may still write.
 """
 
@@ -19,27 +19,28 @@ _MARK = "bothends_transaction"
 
 
 def mark(dependency: object) -> None:
-    """Marks the dependency that gives the transaction."""
+    """Marks a FastAPI dependency as the one that provides the idempotent request's transaction."""
     setattr(dependency, _MARK, True)
 
 
 def is_idempotent(scope: Mapping[str, Any]) -> bool:
-    """Returns whether the request has reached a route with a marked dependency."""
-    return any(True for _ in _ways(_dependant(scope)))
+    """Returns whether the request has been routed to a route that depends on the idempotent transaction."""
+    return any(True for _ in _dependency_paths(_dependant(scope)))
 
 
 def may_write_late(scope: Mapping[str, Any]) -> bool:
-    """Returns False only if the route's dependencies are known, and none with ``yield`` holds the transaction."""
-    ways = list(_ways(_dependant(scope)))
-    return not ways or any(_yields(call) for way in ways for call in way)
+    """Returns whether a FastAPI dependency might write to the transaction after the response is sent. That is the case if a
+    ``yield`` dependency uses the transaction, or if the route's dependencies are unknown."""
+    paths = list(_dependency_paths(_dependant(scope)))
+    return not paths or any(_yields(call) for path in paths for call in path)
 
 
 def end_before_the_response(scope: Mapping[str, Any]) -> Callable[[], Awaitable[None]] | None:
-    """Lets the dependencies that are entered from now on end when the route returns. FastAPI would run their code after
-    the ``yield`` only after the response, and so after the commit.
+    """Makes the FastAPI dependencies that are entered from now on finish when the route returns. FastAPI would otherwise run
+    their code after ``yield`` only after the response, and so after the commit.
 
-    FastAPI 0.118 to 0.120 run nothing between the route and the response. For them this returns a function that ends the
-    dependencies, provided that the route's own task calls it.
+    FastAPI 0.118 to 0.120 run nothing between the route and the response. For those versions this returns a function that
+    finishes the dependencies, provided that the route's own task calls it.
     """
     request = scope.get("fastapi_inner_astack")
     function = scope.get("fastapi_function_astack")
@@ -70,13 +71,13 @@ def _dependant(scope: Mapping[str, Any]) -> Any:
     return getattr(route, "dependant", None)
 
 
-def _ways(dependant: Any, above: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+def _dependency_paths(dependant: Any, above: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
     """Yields, for each use of the marked dependency, the dependencies between it and the route."""
-    for one in getattr(dependant, "dependencies", ()):
-        if getattr(one.call, _MARK, None) is True:
+    for dependency in getattr(dependant, "dependencies", ()):
+        if getattr(dependency.call, _MARK, None) is True:
             yield above
         else:
-            yield from _ways(one, (*above, one.call))
+            yield from _dependency_paths(dependency, (*above, dependency.call))
 
 
 def _yields(call: Any) -> bool:
@@ -84,4 +85,4 @@ def _yields(call: Any) -> bool:
     if isinstance(inner, partial):
         return _yields(inner.func)
     functions = (call, inner, type(inner).__call__, inspect.unwrap(type(inner).__call__))
-    return any(inspect.isgeneratorfunction(one) or inspect.isasyncgenfunction(one) for one in functions)
+    return any(inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function) for function in functions)

@@ -34,7 +34,8 @@ _CODES = {
 _log = logs.get("inbox")
 _OK = (None, grpc.StatusCode.OK, 0)  # grpc.aio also takes a status by its number
 _current: ContextVar[list[Any] | None] = ContextVar("bothends.endpoints.grpc", default=None)
-"""Holds the transaction. The list is emptied at the method's end, also for tasks that have copied the variable."""
+"""Holds the running method's transaction in a list. The list is emptied when the method ends, so tasks that copied the context
+lose access too."""
 
 
 def current_transaction() -> Any:
@@ -50,6 +51,8 @@ def current_transaction() -> Any:
 
 
 class _Interceptor:
+    """The shared base of the synchronous and asynchronous gRPC idempotency interceptors."""
+
     _warned = False
 
     def __init__(
@@ -73,7 +76,8 @@ class _Interceptor:
         self._keep = keep
 
     def _wrap(self, method: str, handler: Any, run: Callable[..., Any]) -> Any:
-        """Returns a handler without a serializer: ``run`` returns the bytes that are stored."""
+        """Returns a gRPC handler that calls ``run`` if ``method`` is idempotent, and otherwise ``handler`` itself. The new
+        handler has no response serializer, since ``run`` returns the serialized bytes that are stored."""
         if handler is None or method not in self._methods:
             return handler
         if handler.unary_unary is None:
@@ -151,7 +155,8 @@ class AsyncIdempotencyInterceptor(_Interceptor, grpc.aio.ServerInterceptor):
         return self._wrap(handler_call_details.method, await continuation(handler_call_details), self._run_to_its_end)
 
     async def _run_to_its_end(self, *arguments: Any) -> Any:
-        """The server cancels a call at its deadline. A method that takes longer would then fail at every retry."""
+        """Runs the method in its own task, so that it finishes even if the server cancels the call at its deadline. A method
+        that takes longer than the deadline would otherwise fail on every retry."""
         return await outcome(start(self._run(*arguments)))
 
     async def _run(self, method: str, handler: Any, request: Any, context: Any) -> Any:
@@ -173,15 +178,15 @@ class AsyncIdempotencyInterceptor(_Interceptor, grpc.aio.ServerInterceptor):
 
 
 class _Watched:
-    """Stands for the context of an ``async def`` method, and notes the aborts that the method calls."""
+    """A proxy for the gRPC context of an ``async def`` method that records the method's calls of ``abort``."""
 
     def __init__(self, context: Any) -> None:
         self._context = context
         self.aborts: list[Any] = []
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._context, name)
-        return partial(self._abort, found) if name in ("abort", "abort_with_status") else found
+        attribute = getattr(self._context, name)
+        return partial(self._abort, attribute) if name in ("abort", "abort_with_status") else attribute
 
     def _abort(self, abort: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         self.aborts.append(abort(*arguments, **named))
@@ -189,7 +194,8 @@ class _Watched:
 
 
 async def _respond(method: str, handler: Any, request: Any, context: Any) -> Any:
-    """Runs an ``async def`` method. After an abort without ``await`` it goes on, and would commit what it has refused."""
+    """Runs an ``async def`` gRPC method and returns its response. Raises TypeError if the method called ``context.abort``
+    without ``await``, since it would then continue and commit a request that it meant to refuse."""
     response = handler.unary_unary(request, watched := _Watched(context))
     if not inspect.isawaitable(response):
         raise ConfigError(f"{method} is a plain function: write `async def`, or use grpc.server with IdempotencyInterceptor")
@@ -202,7 +208,8 @@ async def _respond(method: str, handler: Any, request: Any, context: Any) -> Any
 
 
 def _text(key: object) -> str:
-    """Returns what ``key=`` gave as text. Protobuf reads an unset number as 0, which must not be a key that all calls share."""
+    """Converts the result of the ``key=`` function to text. Protobuf reads an unset number as 0, so 0 becomes the empty string;
+    otherwise all such calls would share one key."""
     if not isinstance(key, str | int | bytes | UUID | None) or isinstance(key, bool):
         raise ConfigError(f"key= returned a {type(key).__name__}: return a str, an int, bytes or a UUID")
     if isinstance(key, str):

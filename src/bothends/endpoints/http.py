@@ -67,10 +67,12 @@ class IdempotencyMiddleware:
         self.keep = keep
         self.request_max_bytes = request_max_bytes
         self._pools: dict[int, list[ThreadPoolExecutor]] = {}
-        """By process id, since a forked child would wait for its parent's threads."""
+        """The thread pools by process id. A forked child needs its own, since it would wait for ever for its parent's
+        threads."""
 
     def _threads(self) -> list[ThreadPoolExecutor]:
-        """Returns two pools: requests that wait for a connection must not use up the threads of those that give one back."""
+        """Returns this process's two thread pools, for beginning and for committing transactions. They are separate so that
+        requests waiting for a connection cannot use up the threads needed to release one."""
         if os.getpid() not in self._pools:
             self._pools[os.getpid()] = [ThreadPoolExecutor(_THREADS, f"bothends-http-{step}") for step in ("begin", "commit")]
         return self._pools[os.getpid()]
@@ -83,7 +85,8 @@ class IdempotencyMiddleware:
         try:
             await outcome(task)
         except asyncio.CancelledError:
-            # A route with a transaction runs to its end: its thread cannot be stopped, and would write after the rollback.
+            # Do not cancel a route that has an open transaction: its thread cannot be stopped, and would keep writing after the
+            # rollback.
             exchange.abandoned = True
             if exchange.transaction is None or exchange.transaction.ended():
                 task.cancel()
@@ -131,8 +134,8 @@ def idempotent(*, caller: Callable[..., Caller | Awaitable[Caller]], required: b
         required: Whether a request without the header gets 400. If not, such a request runs each time.
     """
 
-    async def dependency(request: Request, who: Any = Depends(caller)) -> AsyncGenerator[Any]:
-        async with transaction(request, caller=who, required=required) as tx:
+    async def dependency(request: Request, caller_id: Any = Depends(caller)) -> AsyncGenerator[Any]:
+        async with transaction(request, caller=caller_id, required=required) as tx:
             yield tx
 
     dependencies.mark(dependency)
@@ -176,7 +179,8 @@ class _Body:
 
 
 class _Transaction:
-    """Holds a transaction in a task of its own, so that no cancellation in the application interrupts its begin or its end."""
+    """The database transaction of an idempotent HTTP request. It is held in its own task, so that a cancellation in the
+    application cannot interrupt its begin, commit or rollback."""
 
     def __init__(self, middleware: IdempotencyMiddleware, call: Call) -> None:
         self._middleware = middleware
@@ -190,7 +194,8 @@ class _Transaction:
         return self._task.done()
 
     async def claim(self) -> tuple[Any, Answer | None]:
-        """Returns the handle for the route, or the stored answer. Raises Refused."""
+        """Waits until the idempotency key is claimed. Returns (session or connection, None) for a new request, and (None,
+        stored response) for a retry. Raises ``RequestRefused``."""
         await asyncio.wait([self._claimed, self._task], return_when=asyncio.FIRST_COMPLETED)
         return (None, self._task.result()) if self._task.done() else (self._claimed.result(), None)
 
@@ -229,7 +234,8 @@ class _Transaction:
         return None
 
     def _enter_and_claim(self, entered: ExitStack, block: Any) -> tuple[Any, Answer | None]:
-        """Does both in one turn, since a request that has a connection must not queue behind those that wait for one."""
+        """Begins the transaction and claims the key in a single thread pool job. As two jobs, a request that has a connection
+        would queue behind those that are waiting for one."""
         tx = entered.enter_context(Strict(block))
         return tx, self._call.claim(tx)
 
@@ -238,7 +244,8 @@ class _Transaction:
 
 
 class _Exchange:
-    """One request and its response. It passes both through unchanged until the route asks for a transaction."""
+    """One HTTP request and its response in the idempotency middleware. Both pass through unchanged until the route asks for a
+    transaction; the response is then held back until the commit."""
 
     def __init__(self, middleware: IdempotencyMiddleware, receive: Receive, send: Send) -> None:
         self._middleware = middleware
@@ -251,7 +258,7 @@ class _Exchange:
         """A replay or a refusal, which is sent in place of the application's response."""
         self.failed = self.abandoned = False
         self.writing = False
-        """Whether a dependency that holds the transaction has yet to end without an error."""
+        """Whether a dependency that uses the transaction has not yet finished successfully."""
         self.end_dependencies: Callable[[], Awaitable[None]] | None = None
 
     async def run(self, scope: Scope) -> None:
@@ -264,7 +271,8 @@ class _Exchange:
             await self._send_whole(self.substitute)
 
     async def _receive(self, scope: Scope) -> Message:
-        """Refuses a large body while it arrives, since FastAPI reads all of it before it calls a dependency."""
+        """The ASGI ``receive`` for the application. It refuses an oversized body while it arrives, since FastAPI reads the
+        whole body before it calls a dependency."""
         message = await self._request.receive()
         if self._request.is_too_large() and dependencies.is_idempotent(scope):
             self.substitute = http_calls.problem(self._request.refusal())
@@ -272,7 +280,8 @@ class _Exchange:
         return message
 
     async def open(self, request: Request, caller: Caller, required: bool) -> Any:
-        """Returns the handle of the open transaction, or sets ``substitute``."""
+        """Begins the request's transaction, claims its idempotency key, and returns the session or connection. For a retry or a
+        refused request, it sets ``substitute`` and returns None."""
         try:
             fingerprint = http_calls.fingerprint(
                 request.scope["query_string"], request.headers.get("content-type", ""), await self._request.whole()

@@ -1,4 +1,4 @@
-"""Says what makes two HTTP requests the same, and what is stored and answered, for every web framework."""
+"""The idempotency rules shared by all web frameworks: when two HTTP requests are the same, and what is stored and replayed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from bothends.inbox import Inbox
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 REQUEST_MAX = 1_048_576
-RESPONSE_MAX = 700_000  # bytes; in base64 and with its headers it must fit into a result of the inbox
+# In bytes. The body, in base64 and with its headers, must fit into the result column of an inbox row.
+RESPONSE_MAX = 700_000
 _NOT_STORED = frozenset(
     {
         b"set-cookie",
@@ -42,7 +43,8 @@ def call(
     required: bool,
     keep: timedelta | None,
 ) -> Call:
-    """Returns the call of a request whose ``Idempotency-Key`` headers are ``keys``. Raises Refused."""
+    """Builds the ``IdempotentCall`` for an HTTP request whose ``Idempotency-Key`` headers are ``keys``. Raises
+    ``RequestRefused`` if the key is invalid, or missing although it is required."""
     keys = [key.removeprefix('"').removesuffix('"') for key in keys]
     return Call(
         inbox,
@@ -56,14 +58,16 @@ def call(
 
 
 def fingerprint(query: bytes, content_type: str, body: bytes) -> list[str]:
-    """Returns what must be equal in a retry. Clients choose a new multipart boundary for each try."""
+    """Returns a fingerprint of a request's query and body, which must be the same in a retry. The multipart boundary is left
+    out, since clients choose a new one for each attempt."""
     if boundary := _BOUNDARY.match(content_type):
         body = body.replace(f"--{boundary[1]}".encode("latin-1"), b"--")
     return [query.hex(), content_hash(body).hex()]
 
 
 def stored(answer: Answer) -> Answer:
-    """Returns the answer without the headers that are only for its first receiver."""
+    """Returns the response as it is stored, without the headers that must not be replayed, such as ``Set-Cookie`` and
+    ``Date``."""
     headers = [(name, value) for name, value in answer.headers if name.lower() not in _NOT_STORED]
     return Answer(answer.status, headers, answer.body)
 

@@ -21,6 +21,8 @@ _ID = re.compile(r"[!-~]{1,255}")
 
 
 class _Verifier:
+    """The base of the webhook verifiers: checks a webhook's HMAC signature and the age of its timestamp."""
+
     def __init__(self, *secrets: str, tolerance_s: float = 300, clock: Callable[[], float] = time.time) -> None:
         if any(secret and not isinstance(secret, str) for secret in secrets):
             raise ConfigError(f"give each webhook secret as a str; for a list, write {type(self).__name__}(*secrets)")
@@ -38,12 +40,16 @@ class _Verifier:
     def _key(self, secret: str) -> bytes:
         return secret.encode()
 
-    def _check(self, prefix: str, timestamp: str, body: bytes, given: Sequence[str], encode: Callable[[bytes], str]) -> None:
-        if not given or not _TIMESTAMP.fullmatch(timestamp):
+    def _check(
+        self, prefix: str, timestamp: str, body: bytes, signatures: Sequence[str], encode: Callable[[bytes], str]
+    ) -> None:
+        if not signatures or not _TIMESTAMP.fullmatch(timestamp):
             raise InvalidWebhook("the headers have no v1 signature, or no timestamp in seconds")
         signed = f"{prefix}{timestamp}.".encode() + body
         expected = [encode(hmac.digest(key, signed, "sha256")) for key in self._keys]
-        if not any(hmac.compare_digest(one, right) for one in given if one.isascii() for right in expected):
+        if not any(
+            hmac.compare_digest(signature, right) for signature in signatures if signature.isascii() for right in expected
+        ):
             raise InvalidWebhook("no signature matches: check the secret, and verify the body exactly as it was received")
         if abs(self._clock() - int(timestamp)) > self._tolerance_s:
             raise InvalidWebhook(f"the timestamp is more than {self._tolerance_s:g} s from now: a replay, or a wrong clock")
@@ -74,8 +80,10 @@ class StandardWebhooks(_Verifier):
         id = _checked(_header(headers, "webhook-id"))
         if "." in id:  # dots separate the signed parts, so such an id could hide the beginning of a signed body
             raise InvalidWebhook("the webhook's id has a dot, which makes its signature ambiguous: send ids without dots")
-        given = _SIGNATURE.findall(_header(headers, "webhook-signature", joined_by=" "))
-        self._check(f"{id}.", _header(headers, "webhook-timestamp"), body, given, lambda mac: base64.b64encode(mac).decode())
+        signatures = _SIGNATURE.findall(_header(headers, "webhook-signature", joined_by=" "))
+        self._check(
+            f"{id}.", _header(headers, "webhook-timestamp"), body, signatures, lambda mac: base64.b64encode(mac).decode()
+        )
         return id
 
 
@@ -105,7 +113,8 @@ def _check_raw(body: object) -> None:
 
 
 def _header(headers: Mapping[str, str], wanted: str, joined_by: str | None = None) -> str:
-    """Returns the first value, or all values with ``joined_by`` between them. Raises InvalidWebhook if there is none."""
+    """Returns the first value of the header ``wanted``, or all its values joined by ``joined_by``. Raises InvalidWebhook if the
+    header is missing or empty."""
     if not hasattr(headers, "items"):
         raise TypeError("verify needs all headers, not the signature alone: pass `request.headers`")
     values = [_text(value).strip() for name, value in headers.items() if _text(name).lower() == wanted and value]
@@ -115,7 +124,7 @@ def _header(headers: Mapping[str, str], wanted: str, joined_by: str | None = Non
 
 
 def _text(value: object) -> str:
-    """ASGI has headers as bytes."""
+    """Converts a header name or value to text. ASGI passes headers as bytes."""
     return value.decode("latin-1") if isinstance(value, bytes) else str(value)
 
 

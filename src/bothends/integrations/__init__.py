@@ -1,1 +1,1 @@
-"""What other libraries need beside the public API: one module per library, imported only by who uses it."""
+"""Integrations with other libraries. Each library has its own module, which is imported only by code that uses the library."""

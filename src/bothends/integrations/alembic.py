@@ -9,11 +9,12 @@ from bothends.stores.shape import is_own_table
 __all__ = ["include_name"]
 
 _PREFIX = "bothends_"
-"""Of the tables on SQLite, which has no schemas."""
+"""The prefix of the bothends tables on SQLite, which has no schemas."""
 _BROKER_SCHEMA = "bothends_broker"
 _LOG_TABLES = {"meta", "owners", "partitions", "records", "topics"}
 _LOG_TOPIC_COLUMNS = {"id", "name", "partitions", "log"}
-"""The embedded log shares the database's file if it was made first. These columns tell its ``topics`` from an application's."""
+"""The columns that distinguish the embedded broker's ``topics`` table from an application's table of that name. The embedded
+broker shares the database's file if it was created first."""
 
 
 def include_name(
@@ -36,7 +37,8 @@ def include_name(
 
 
 def _is_ours_in_default_schema(table: str, schemas: Collection[str]) -> bool:
-    """Alembic gives the default schema no name, and the application's tables are in it too. So only the connection can tell."""
+    """Returns whether ``table`` in the default schema belongs to bothends. Alembic passes no name for the default schema, which
+    also holds the application's tables, so this inspects the database through Alembic's connection."""
     from alembic import context
     from sqlalchemy import inspect
 
@@ -44,8 +46,8 @@ def _is_ours_in_default_schema(table: str, schemas: Collection[str]) -> bool:
         connection = context.get_bind()
     except NameError:  # called without an env.py
         return False
-    found = inspect(connection)
-    if found.default_schema_name in schemas:
+    inspector = inspect(connection)
+    if inspector.default_schema_name in schemas:
         return is_own_table(table)
-    columns = {one["name"] for one in found.get_columns("topics")} if found.has_table("topics") else set()
+    columns = {column["name"] for column in inspector.get_columns("topics")} if inspector.has_table("topics") else set()
     return table in _LOG_TABLES and columns == _LOG_TOPIC_COLUMNS

@@ -30,7 +30,7 @@ def expect(connection: Connection, name: str) -> Callable[[], object]:
 
 
 def not_awaited(names: Iterable[str]) -> EventNotAwaited:
-    """Returns the error for events of these types, or for ``timers.set`` and ``timers.cancel``."""
+    """Returns the error for calls that were not awaited. ``names`` are event types, ``timers.set`` or ``timers.cancel``."""
     names = set(names)
     if calls := sorted(f"{name}_async" for name in names & {"timers.set", "timers.cancel"}):
         return EventNotAwaited(

@@ -1,4 +1,4 @@
-"""Drops copies of messages with keys in Redis, for handlers without a database. The caller brings the client."""
+"""Deduplicates messages with keys in Redis, for handlers without a database. The caller supplies the Redis client."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = ["RedisInbox"]
 
 _NAME_MAX = 255
 _MS = timedelta(milliseconds=1)
-# Each step may be repeated: a client sends a command again when its answer is lost.
+# Each step of this script is idempotent, because a client resends a command when its response is lost.
 _SCRIPT = """
 local token, hash, lease_ms, keep_ms, step = unpack(ARGV)
 local owner, known, last = unpack(redis.call('hmget', KEYS[1], 'token', 'hash', 'step'))
@@ -110,7 +110,8 @@ class RedisInbox:
         return True
 
     def _steps(self, id: str, source: str, body: object) -> Callable[[str], Any]:
-        """Returns a function that sends one step of a new run to Redis."""
+        """Returns a function that runs one step (``claim``, ``complete`` or ``release``) in Redis for a new run of this
+        message."""
         check_text("id", id, _NAME_MAX)
         if source != "":
             check_text("source", source, _NAME_MAX)

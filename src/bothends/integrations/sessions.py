@@ -29,13 +29,15 @@ _log = logs.get("outbox")
 
 
 class _Watched:
-    """Keeps which outboxes one transaction of a session has written to, and which ``add_async`` it has not awaited."""
+    """Tracks which outboxes a SQLAlchemy session's transaction has written to, and which ``add_async`` calls it has not
+    awaited."""
 
     def __init__(self, first_type: str) -> None:
         self.schemas: set[str] = set()
         self.expected: dict[object, str] = {}
         self.uncommitted = weakref.finalize(self, _warn_uncommitted, first_type)
-        """Logs the loss of the events unless it was detached. As a finalizer it also covers a session that is never closed."""
+        """A finalizer that logs the loss of the events unless it was detached first. It also fires for a session that is never
+        closed."""
 
 
 def _warn_uncommitted(type: str) -> None:
@@ -111,14 +113,14 @@ def _name(url: URL, schema: str) -> str:
     named = addresses(host or url.host or "")  # a host of the query may have its port with it
     return postgresql_of(
         ",".join(host for host, _ in named),
-        port or ",".join(own or str(url.port or "") for _, own in named),
+        port or ",".join(host_port or str(url.port or "") for _, host_port in named),
         url.database or url.username or "",
         schema,
     )
 
 
 def _listed(value: str | tuple[str, ...] | None) -> str:
-    """What was given several times, with commas."""
+    """Returns a URL query parameter as text, joining its values with commas if it was given several times."""
     return ",".join(value) if isinstance(value, tuple) else value or ""
 
 
@@ -128,5 +130,5 @@ def _forget(session: Session, transaction: SessionTransaction) -> None:
         return
     if sys.exception() is None:
         watched.uncommitted()
-    else:  # an error closes the session, and says enough
+    else:  # an exception is closing the session, so no warning is needed
         watched.uncommitted.detach()

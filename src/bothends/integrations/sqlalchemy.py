@@ -1,4 +1,4 @@
-"""SQLAlchemy on SQLite: a BEGIN that is really sent."""
+"""Makes SQLAlchemy send an explicit BEGIN on SQLite."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ def explicit_begin(engine: Engine | AsyncEngine) -> None:
     plain = engine.sync_engine if isinstance(engine, AsyncEngine) else engine
     if plain.dialect.name != "sqlite" or event.contains(plain, "begin", _begin):
         return
-    event.listen(plain, "connect", _begin_nothing_by_yourself)
+    event.listen(plain, "connect", _disable_implicit_begin)
     event.listen(plain, "begin", _begin)
 
 
-def _begin_nothing_by_yourself(driver: Any, _record: object) -> None:
+def _disable_implicit_begin(driver: Any, _record: object) -> None:
     driver.isolation_level = None
 
 

@@ -1,5 +1,5 @@
-"""The test kit for applications: ``context`` for one handler, ``Harness`` for flows between services, ``Scenario`` for
-stories in rounds.
+"""The test kit for applications: ``context`` tests one handler, ``Harness`` tests flows between services, and ``Scenario`` runs
+a scripted sequence of events and faults round by round.
 
 The crash explorer is ``bothends.explorer``.
 """

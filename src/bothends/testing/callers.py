@@ -1,4 +1,4 @@
-"""Stands in for the waiting of ``Service.ask`` in tests, where nothing runs by itself."""
+"""Test replacements for the part of ``Service.ask`` that waits for a reply. Tests have no background worker to send one."""
 
 from __future__ import annotations
 
@@ -21,13 +21,15 @@ __all__ = ["RefusingCaller", "SettlingCaller", "asking_through"]
 
 @contextmanager
 def asking_through(service: Service, caller: Caller) -> Iterator[None]:
+    """Makes ``service.ask`` send its requests through ``caller`` until the end of the block."""
     with replacing() as put:
         put(service, "caller", caller)
         yield
 
 
 class RefusingCaller:
-    """Keeps ``ask`` away from the service's real database."""
+    """Makes ``Service.ask`` raise ``ConfigError`` in tests that have no receiver, so it never reaches the service's real
+    database."""
 
     def ask(self, request: Request) -> NoReturn:
         raise ConfigError("ask has no receiver in this kind of test; test it in a Harness, or replace the function that asks")
@@ -37,8 +39,11 @@ class RefusingCaller:
 
 
 class SettlingCaller:
-    """Sends a request and settles the harness. A handler cannot wait for other handlers there: its ``ask`` times out at once,
-    and its next run finds the reply."""
+    """Implements ``Service.ask`` in a harness: sends the request, runs relays and workers until they are idle, and returns the
+    reply.
+
+    A handler cannot wait for other handlers in a harness. Its ``ask`` times out at once, and its next run finds the reply.
+    """
 
     def __init__(
         self,

@@ -24,7 +24,7 @@ from bothends.testing.patches import Put, replacing
 __all__ = ["PSYCOPG_OPTIONS", "opened_client", "places", "replace_connect", "watched"]
 
 PSYCOPG_OPTIONS = frozenset({"autocommit", "prepare_threshold", "context", "row_factory", "cursor_factory"})
-"""The arguments of psycopg's ``connect`` that libpq does not get."""
+"""The arguments of psycopg's ``connect`` that are not passed on to libpq."""
 _SENDING = ("send", "sendall", "sendmsg", "sendfile")
 _RECORDED = "use ctx.connection or ctx.session; for another database put recorded(...) around a stand-in"
 _EMIT = "publish with ctx.emit(event), which is written in the handler's transaction, or use recorded(...) around a stand-in"
@@ -32,7 +32,8 @@ _EMIT = "publish with ctx.emit(event), which is written in the handler's transac
 
 @contextmanager
 def watched(guard: OutsideGuard) -> Iterator[None]:
-    """Makes clients ask ``guard`` before they connect or send, until the end of the block. It refuses nothing until ``up``."""
+    """Patches network clients to check with ``guard`` before they connect or send, until the end of the block. Nothing is
+    refused until the guard is activated with ``up``."""
     with replacing() as put, native_watched(guard, put):
         put(wakeup, "_send", lambda path: None)  # tests must not wake real relays
         _watch_threads(guard, put)
@@ -42,14 +43,13 @@ def watched(guard: OutsideGuard) -> Iterator[None]:
         yield
 
 
-def _held(types: Set[type[Any]], these: Collection[Any] = ()) -> Iterator[tuple[Any, str, Any]]:
-    """Finds globals of all modules that have one of these types, or that are one of the objects ``these``. Yields module,
-    name, value."""
-    ids = set(map(id, these))
+def _held(types: Set[type[Any]], objects: Collection[Any] = ()) -> Iterator[tuple[Any, str, Any]]:
+    """Yields (module, name, value) for each global of a loaded module that has one of ``types`` or is one of ``objects``."""
+    ids = set(map(id, objects))
     for module in list(sys.modules.values()):
         names = dict(getattr(module, "__dict__", {}))
         if types.isdisjoint(map(type, names.values())) and ids.isdisjoint(map(id, names.values())):
-            continue  # most modules have none
+            continue  # most modules have no such global
         for name, value in names.items():
             if type(value) in types or id(value) in ids:
                 yield module, name, value
@@ -88,17 +88,20 @@ def _watch_sockets(guard: OutsideGuard, put: Put) -> None:
             wakes_a_loop = sys._getframe(1).f_code.co_name == "_write_to_self"  # on Windows, asyncio does that by TCP
             is_outward = connection.family in (socket.AF_INET, socket.AF_INET6) and not wakes_a_loop
             if is_outward and (guard.is_handling() or guard.is_helping()):
-                here = connection.getsockname()[:2]
-                there = (arguments[3] if len(arguments) > 3 else connection.getpeername())[:2]  # sendmsg may have an address
-                if not guard.is_reachable(*here):  # else this is a server that answers
-                    guard.call(*there)
+                local_address = connection.getsockname()[:2]
+                peer_address = (arguments[3] if len(arguments) > 3 else connection.getpeername())[
+                    :2
+                ]  # sendmsg may have an address
+                # A send from a local test server's own address is a response, not an outgoing call.
+                if not guard.is_reachable(*local_address):
+                    guard.call(*peer_address)
             return plain(connection, *arguments, **options)
 
         return send
 
-    for kind in (socket.socket, ssl.SSLSocket):
+    for socket_class in (socket.socket, ssl.SSLSocket):
         for name in _SENDING:
-            put(kind, name, sending(getattr(kind, name)))
+            put(socket_class, name, sending(getattr(socket_class, name)))
     put(ssl.SSLSocket, "write", sending(ssl.SSLSocket.write))
 
 
@@ -147,14 +150,14 @@ def _watch_psycopg(guard: OutsideGuard, put: Put) -> None:
 def replace_connect(making: Mapping[Any, Callable[[Any], Any]], put: Put) -> None:
     """Replaces ``connect`` of psycopg's classes, also in modules that hold a reference to it (such as ``psycopg.connect``).
 
-    Each replacement is made from the original. A module that was imported during an earlier replacement still holds that
-    one, and is corrected too.
+    ``making`` maps each class to a function that wraps its original ``connect``. A module that was imported during an earlier
+    patch still holds that patch's wrapper, and is updated too.
     """
-    held = list(_held({MethodType}))
+    bound_methods = list(_held({MethodType}))
     for connection, make in making.items():
         plain = connection.connect.__func__
         put(connection, "connect", classmethod(make(plain)))
-        for module, name, value in held:
+        for module, name, value in bound_methods:
             if value.__self__ is connection and value.__name__ == plain.__name__:
                 put(module, name, connection.connect)
 
@@ -163,14 +166,19 @@ def replace_connect(making: Mapping[Any, Callable[[Any], Any]], put: Put) -> Non
 
 
 def _watch_kafka(guard: OutsideGuard, put: Put) -> None:
-    """Replaces the clients of librdkafka: new ones are refused, and those that the user's modules already hold do nothing."""
+    """Patches the librdkafka client classes so that the guard refuses new clients, and calls on clients that the user's modules
+    already hold."""
     try:
         from confluent_kafka import cimpl
     except ImportError:
         return
-    kinds: list[Any] = [cimpl.Producer, cimpl.Consumer, cimpl._AdminClientImpl]  # these may be replacements of another guard
-    bases = [base for kind in kinds for base in kind.__mro__[:-1]]
-    derived = [one for base in bases for one in base.__subclasses__() if one.__module__ != __name__]
+    client_classes: list[Any] = [
+        cimpl.Producer,
+        cimpl.Consumer,
+        cimpl._AdminClientImpl,
+    ]  # these may be replacements of another guard
+    bases = [base for client_class in client_classes for base in client_class.__mro__[:-1]]
+    derived = [subclass for base in bases for subclass in base.__subclasses__() if subclass.__module__ != __name__]
 
     def refuse() -> None:
         if guard.is_up():
@@ -183,11 +191,14 @@ def _watch_kafka(guard: OutsideGuard, put: Put) -> None:
 
         return make
 
-    held = list(_held({*kinds, *derived, _Opened}, kinds))
-    for kind in derived:
-        put(kind, "__init__", asking(kind.__init__))
-    watched = {kind: type(kind.__name__, (kind,), {"__init__": asking(kind.__init__)}) for kind in kinds}
-    for module, name, value in held:
+    references = list(_held({*client_classes, *derived, _Opened}, client_classes))
+    for subclass in derived:
+        put(subclass, "__init__", asking(subclass.__init__))
+    watched = {
+        client_class: type(client_class.__name__, (client_class,), {"__init__": asking(client_class.__init__)})
+        for client_class in client_classes
+    }
+    for module, name, value in references:
         if isinstance(value, type):
             put(module, name, watched[value])
         elif is_users(getattr(module, "__file__", None) or "<"):
@@ -195,12 +206,12 @@ def _watch_kafka(guard: OutsideGuard, put: Put) -> None:
 
 
 def opened_client(value: object) -> object:
-    """Returns the Kafka client that a guard has replaced by ``value``, or None."""
+    """Returns the real Kafka client if ``value`` is a guard's proxy for it, otherwise None."""
     return value._client if type(value) is _Opened else None
 
 
 class _Opened:
-    """Replaces a client that was made before the guard started."""
+    """Wraps a Kafka client that was created before the guard started, and checks with the guard before each method call."""
 
     def __init__(self, client: Any, refuse: Callable[[], None]) -> None:
         self._client = client

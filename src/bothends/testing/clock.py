@@ -27,8 +27,8 @@ _TIMES: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("dead_letters", ("at", "changed_at")),
     ("effects", ("started_at", "changed_at")),
 )
-"""Every stored time that is waited for or counted from. Leases of relays are left out, since the relay of a test must keep
-its lease."""
+"""The timestamp columns, by table, from which delays and deadlines are computed. Relay leases are left out, since the relay of
+a test must keep its lease."""
 
 _NO_OUTAGE = (
     "and (consumer, topic, key, keyed) not in (select consumer, topic, key, keyed from {s}.parked where reason = 'unavailable')"
@@ -38,20 +38,21 @@ _MARGIN_S = 0.01
 
 
 class VirtualClock:
-    """Counts how far a test has moved the clock. Needed for the histories of messages, whose times do not come from the
+    """Tracks how far a test has advanced time. It supplies the timestamps in message histories, which do not come from the
     database."""
 
     def __init__(self) -> None:
         self.forwarded_s = 0.0
         self.jobs_s = time.time()
-        """The time for jobs. Only ``Harness.advance`` moves it, so that no job is due because a test was slow."""
+        """The current time as scheduled jobs see it. Only ``Harness.advance`` moves it, so no job becomes due because a test
+        was slow."""
 
     def now_s(self) -> float:
-        """Returns Unix seconds."""
+        """Returns the virtual time in Unix seconds."""
         return time.time() + self.forwarded_s
 
     def now(self) -> str:
-        """Returns the time as RFC 3339 text."""
+        """Returns the virtual time as RFC 3339 text."""
         return datetime.fromtimestamp(self.now_s(), UTC).isoformat(timespec="milliseconds")
 
 
@@ -92,17 +93,19 @@ def earlier(store: Store, name: str, columns: Sequence[str], seconds: float) -> 
 
 
 def seconds_to_next_retry(store: Store, consumers: Sequence[int], *, outages: bool = True) -> Steps[float | None]:
-    """Returns the seconds until the next retry is due (0: now), or None if none waits.
+    """Returns the seconds until the next retry is due (0: now), or None if no retry is pending.
 
-    Counts messages parked by ``consumers`` (their ids) and held events. Delayed events, timers, keys that an operator must
-    release, and messages that wait for a newer schema don't count. Without ``outages``, neither do those that wait
-    for an unavailable system.
+    Considers messages parked by ``consumers`` (their ids) and held outbox events. It ignores delayed events, timers, keys that
+    an operator must release, and messages that wait for a newer schema. If ``outages`` is false, it also ignores messages that
+    wait for an unavailable system.
     """
-    numbers = ", ".join(str(int(number)) for number in consumers) or "null"
+    consumer_ids = ", ".join(str(int(number)) for number in consumers) or "null"
     waits: list[float] = []
-    but = "" if outages else _NO_OUTAGE
-    for name, whose in (("blocked_keys", f"and consumer in ({numbers}) {but}"), ("held", "")):
-        result = yield store.admin.sql(f"select {{age:min(next_at)}} from {{s}}.{name} where state = 'retrying' {whose}")
+    outage_filter = "" if outages else _NO_OUTAGE
+    for name, consumer_filter in (("blocked_keys", f"and consumer in ({consumer_ids}) {outage_filter}"), ("held", "")):
+        result = yield store.admin.sql(
+            f"select {{age:min(next_at)}} from {{s}}.{name} where state = 'retrying' {consumer_filter}"
+        )
         if (overdue_s := result.rows[0][0]) is not None:
             waits.append(max(0.0, -float(overdue_s)) + _MARGIN_S)
     return min(waits, default=None)

@@ -1,7 +1,7 @@
-"""Passes the HTTP requests of pycurl to stand-ins. Import it only if pycurl is installed.
+"""Routes the HTTP requests of pycurl to stand-ins (fake servers). Import this module only if pycurl is installed.
 
-Options cannot be read from a handle, so only one that is made as ``pycurl.Curl()`` during the check is known well enough.
-The guard refuses the requests of all others, and multipart forms.
+pycurl cannot read options back from a handle, so only handles created with ``pycurl.Curl()`` during the check can be routed.
+The guard refuses requests from all other handles, and multipart forms.
 """
 
 from __future__ import annotations
@@ -26,19 +26,22 @@ _AS_FUNCTION = {
     pycurl.WRITEHEADER: (pycurl.HEADERFUNCTION, "write"),
     pycurl.READDATA: (pycurl.READFUNCTION, "read"),
 }
-"""Options that take a file, with the option that takes its method."""
+"""Maps each option that takes a file object to the equivalent callback option and the file's method to pass to it."""
 _BODY_MAX = 100_000_000
 
 
 class Server(Protocol):
+    """A fake HTTP server that can answer an intercepted pycurl request."""
+
     def answer(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer: ...
 
 
 class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
-    """Is an ordinary handle unless ``find`` is set."""
+    """A pycurl handle that sends requests to the fake server that ``find`` returns. Without ``find`` it is an ordinary
+    handle."""
 
     find: ClassVar[Callable[[str, int], Server | None] | None] = None
-    """Returns the stand-in for a host and a port."""
+    """A function that returns the fake server for a host and port, or None."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -100,10 +103,10 @@ class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
         except CallFailed as error:
             code = pycurl.E_OPERATION_TIMEDOUT if isinstance(error, CallTimedOut) else pycurl.E_RECV_ERROR
             raise pycurl.error(code, str(error)) from error
-        status, body, given = parts_of(answer)
-        self._answered = {pycurl.RESPONSE_CODE: status, pycurl.CONTENT_TYPE: given.get("content-type")}
+        status, body, response_headers = parts_of(answer)
+        self._answered = {pycurl.RESPONSE_CODE: status, pycurl.CONTENT_TYPE: response_headers.get("content-type")}
         if write_header := options.get(pycurl.HEADERFUNCTION):
-            for line in head_of(status, body, given).splitlines(keepends=True):
+            for line in head_of(status, body, response_headers).splitlines(keepends=True):
                 write_header(line)
         if status >= 400 and options.get(pycurl.FAILONERROR):
             raise pycurl.error(pycurl.E_HTTP_RETURNED_ERROR, f"The requested URL returned error: {status}")

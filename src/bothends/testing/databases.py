@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 def memory_name() -> str:
-    """Returns a unique name."""
+    """Returns a unique name for an in-memory database."""
     return f"harness-{uuid.uuid4().hex}"
 
 
@@ -38,18 +38,19 @@ def memory_url() -> str:
 
 
 class StageDatabase:
-    """One database, by URL and schema. It is usable from ``open`` to ``close``; an in-memory one is deleted at ``close``."""
+    """A database that a test harness uses, identified by URL and schema. It is usable from ``open`` to ``close``; an in-memory
+    database is deleted at ``close``."""
 
     def __init__(self, url: str, schema: str) -> None:
         self.url = url
         self.store: Store = open_store(url, schema)
         self._anchor: Connection | None = None
-        self._mine: Connection | None = None
+        self._test_connection: Connection | None = None
         self._engine: Engine | None = None
         self._sessions: list[Session] = []
         self._async_engine: AsyncEngine | None = None
         self.async_sessions: list[AsyncSession] = []
-        """Must be closed on their event loop, before ``close``."""
+        """The async sessions handed out so far. They must be closed on their event loop, before ``close``."""
 
     def open(self) -> None:
         """Connects, and applies the schema of bothends. One connection stays open, which keeps an in-memory database alive."""
@@ -63,10 +64,10 @@ class StageDatabase:
         if self._engine is not None:
             self._engine.dispose()
             self._engine = None
-        for connection in (self._mine, self._anchor):
+        for connection in (self._test_connection, self._anchor):
             if connection is not None:
                 connection.close()
-        self._mine = self._anchor = None
+        self._test_connection = self._anchor = None
 
     @property
     def connection(self) -> Any:
@@ -75,9 +76,9 @@ class StageDatabase:
         return self._own().driver
 
     def _own(self) -> Connection:
-        if self._mine is None:
-            self._mine = self.store.connect(name="bothends-test")
-        return self._mine
+        if self._test_connection is None:
+            self._test_connection = self.store.connect(name="bothends-test")
+        return self._test_connection
 
     def session(self) -> Session:
         """Returns a new SQLAlchemy session, which is closed at the end."""

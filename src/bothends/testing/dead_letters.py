@@ -38,15 +38,15 @@ class Dead:
 
 def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]]:
     """Returns the open dead letters of these consumers (by id), oldest first."""
-    numbers = ", ".join(str(int(number)) for number in consumers) or "null"
+    consumer_ids = ", ".join(str(int(number)) for number in consumers) or "null"
     result = yield Sql(
         f"select d.consumer, c.name, d.reason, d.error, d.attempts, d.message_id, d.topic, d.record_log, d.record_partition,"
         f" d.record_offset, d.record_key, d.body, d.headers, d.timestamp_ms, d.history"
         f" from {table(store, 'dead_letters')} d"
         f" join {table(store, 'consumers')} c on c.id = d.consumer"
-        f" where d.state = 'open' and d.consumer in ({numbers}) order by d.id"
+        f" where d.state = 'open' and d.consumer in ({consumer_ids}) order by d.id"
     )
-    found = []
+    letters = []
     for (
         number,
         name,
@@ -74,8 +74,8 @@ def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]
             timestamp_ms,
             log,
         )
-        found.append(Dead(name, reason, error, attempts, id, read(consumer, record).event, _describe_on_dead(history)))
-    return found
+        letters.append(Dead(name, reason, error, attempts, id, read(consumer, record).event, _describe_on_dead(history)))
+    return letters
 
 
 def _describe_on_dead(history: str) -> str:

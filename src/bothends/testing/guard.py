@@ -1,7 +1,7 @@
-"""Refuses every action outside of the test while handlers run: connections, file changes, processes, other databases.
+"""Blocks side effects outside the test while handlers run: connections, file changes, new processes and other databases.
 
 Python reports most of these through its audit hook. ``clients.py`` watches clients written in C and connections that were
-open before. ``Harness`` raises an error for a refused action; the crash explorer reports it as a finding.
+already open. ``Harness`` raises an error for a refused action; the crash explorer reports it as a finding.
 """
 
 from __future__ import annotations
@@ -55,11 +55,11 @@ WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
 
 
 class OutsideRefused(ConnectionError):
-    """Raised in code that would act outside of the test."""
+    """Raised in code under test when it attempts a side effect outside the test, such as a network call."""
 
 
 class Action(enum.Enum):
-    """The kind of a refused action."""
+    """The kind of side effect that the guard refused or reported."""
 
     CALL = "call"
     """A call to another system."""
@@ -68,7 +68,7 @@ class Action(enum.Enum):
     LEFT = "left"
     """A thread or task that still runs after its handler has returned."""
     LASTS = "lasts"
-    """A thread that stays for later work, and that the explorer cannot start again."""
+    """A long-lived thread that waits for later work, and that the explorer cannot restart for the next run."""
 
 
 _STAND_IN = (
@@ -85,7 +85,7 @@ _WAIT = "wait for it in the handler, or emit an event for work that may come lat
 
 @dataclass(frozen=True, slots=True)
 class Where:
-    """A line of the user's code."""
+    """A location in the user's source code: file, line number and function."""
 
     file: str
     line: int
@@ -97,7 +97,7 @@ class Where:
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """One refused action."""
+    """A side effect that a handler attempted and the guard refused, with its source location and advice for the user."""
 
     action: Action
     text: str
@@ -108,7 +108,7 @@ class Attempt:
 
 
 class _Guards:
-    """Holds the active guard. Python's audit hook cannot be removed, so all guards share one."""
+    """Holds the process's active guard. Python's audit hook cannot be removed, so all guards share a single hook."""
 
     now: OutsideGuard | None = None
     hooked = False
@@ -125,12 +125,14 @@ def is_users(file: str) -> bool:
 
 
 class OutsideGuard:
-    """Refuses actions that are not allowed, and records them.
+    """Blocks and records the side effects that code under test attempts outside the test: network calls, file writes,
+    processes.
 
-    ``databases`` are URLs of databases that may be opened, ``reachable`` are servers (``host:port``) that may be called.
-    ``psycopg`` says whether this guard watches psycopg; if not, the caller does. ``handling`` returns the consumer whose
-    handler runs, and the handler's line. ``strict`` is for the explorer: it also refuses a handler's changes of folders,
-    watches thread pools, and ends threads that go on. Tests with a ``Harness`` rely on these being allowed.
+    ``databases`` are URLs of databases that may be opened, and ``reachable`` are servers (``host:port``) that may be called.
+    ``psycopg`` says whether this guard watches psycopg; if not, the caller does. ``handling`` returns the name of the consumer
+    whose handler is running, and the handler's location. ``strict`` is for the explorer: the guard then also refuses a
+    handler's changes to directories, watches thread pools, and stops threads that outlive their handler. Tests with a
+    ``Harness`` rely on these being allowed.
     """
 
     def __init__(
@@ -149,35 +151,37 @@ class OutsideGuard:
         self.handling = handling
         self.strict = strict
         self.is_disturbed = False
-        """Whether the run has a fault, whose error may rightly leave jobs in a pool."""
+        """Whether a fault was injected into this run. The resulting error may legitimately leave unfinished jobs in a thread
+        pool."""
         self.before_end: Callable[[], None] = lambda: None
-        """Lets the explorer settle the threads that it schedules, when a handler has returned."""
+        """Called when a handler has returned, so that the explorer can first finish the threads that it schedules."""
         self.made: list[str] = []
-        """The names that ``tempfile`` has made for handlers in folders of the user's. They are in the explorer's overlay."""
+        """The paths that ``tempfile`` has created for handlers in the user's directories. They live in the explorer's file
+        overlay."""
         self.attempts: dict[Attempt, None] = {}
         self.unrelated: dict[str, None] = {}
-        """Refused actions of threads that no handler is known to use, such as an exporter of metrics, in words."""
+        """Descriptions of refused actions by threads that no handler is known to use, such as a metrics exporter."""
         self.on_allowed: Callable[[str, tuple[object, ...]], None] | None = None
-        """Tells the kernel's guard of an audit event about files that was allowed, and of its paths."""
+        """Called with each allowed file audit event and its paths, so that the kernel guard can allow them too."""
         self.collect: Callable[[], object] = lambda: None
-        """Notes what the kernel's guard has refused since the last time."""
+        """Called to record what the kernel guard has refused since the previous call."""
         self._threads: WeakSet[threading.Thread] = WeakSet()
         """The threads that run the handlers, and all that these have started."""
         self._first_thread = threading.current_thread()
         self._temporary: set[str] = set()
         self._system_folder = os.path.realpath(tempfile.gettempdir()) if strict else None
         self._indirect: WeakSet[threading.Thread] = WeakSet()
-        """Threads that the standard library has started for a handler. Whether they still have work is not known."""
+        """Threads that the standard library has started for a handler. The guard cannot tell whether they still have work."""
         self._joined: set[threading.Thread] = set()
         self._running: list[tuple[int, list[tuple[threading.Thread | asyncio.Task[Any] | Job, Where]]]] = []
         """The thread of each running handler, and the threads and tasks that it has started. Handlers can be nested."""
 
     @contextmanager
     def up(self) -> Iterator[None]:
-        """Refuses actions outside of this process until the end of the block. ``clients.watched`` must surround it."""
+        """Activates the guard until the end of the block. Must be used inside ``clients.watched``."""
         if not GUARDS.hooked:
             GUARDS.hooked = True
-            sys.addaudithook(_heard)
+            sys.addaudithook(_audit_hook)
         self._threads.add(threading.current_thread())
         before, GUARDS.now = GUARDS.now, self
         try:
@@ -193,12 +197,14 @@ class OutsideGuard:
         return self.is_up() and any(thread == threading.get_ident() for thread, _ in self._running)
 
     def is_helping(self) -> bool:
-        """Returns whether this is a further thread with work of the explorer's handlers, as for a plain route of FastAPI."""
-        is_further = threading.current_thread() is not self._first_thread
-        return self.strict and self.is_up() and is_further and self.works_for_handlers()
+        """Returns whether the current thread is a secondary thread that works for the explorer's handlers, such as the one in
+        which FastAPI runs a synchronous route."""
+        is_secondary = threading.current_thread() is not self._first_thread
+        return self.strict and self.is_up() and is_secondary and self.works_for_handlers()
 
     def _innermost(self) -> int:
-        """Returns the index of this thread's handler, or else of the last one. Two handlers may take turns."""
+        """Returns the index in ``_running`` of this thread's innermost handler, or -1 (the last handler) if it has none. Two
+        handlers may be interleaved."""
         return max((n for n, (thread, _) in enumerate(self._running) if thread == threading.get_ident()), default=-1)
 
     def refuse(self, action: Action, text: str, advice: str) -> NoReturn:
@@ -229,31 +235,37 @@ class OutsideGuard:
             is_users(frame.f_code.co_filename) or _POOLS in frame.f_code.co_filename for frame in _frames()
         )
 
-    # What is heard
+    # Checks called by the audit hook
 
     def call(self, host: Any, port: Any) -> None:
-        """Checks a connection to a server."""
+        """Refuses a connection to ``host:port`` unless that server is allowed."""
         name = host.decode("ascii", "replace") if isinstance(host, bytes) else str(host)
         place = f"{name}:{port}" if port is not None else name
         if not self.is_reachable(name, port):
             self.refuse(Action.CALL, f"a call to {place}", _STAND_IN.format(place=place))
 
     def look_up(self, host: Any, port: Any) -> None:
-        """Checks a name lookup, which comes before a connection."""
+        """Refuses a DNS lookup, the first step of a connection, unless the host is allowed."""
         if host and str(host) not in {place.rpartition(":")[0] for place in self._reachable}:
             self.call(host, port)
 
     def is_reachable(self, host: str, port: Any) -> bool:
-        """The explorer reaches its database through psycopg alone. On that port, another driver would get the real one."""
+        """Returns whether handlers may connect to ``host:port``.
+
+        In strict mode no server is allowed. The explorer redirects only psycopg to its scratch database, so another driver on
+        the same port would reach the real one.
+        """
         return not self.strict and f"{host}:{port}" in self._reachable
 
     def write(self, path: Any) -> None:
-        """Checks a change of a file. A folder passes, since opening one makes a temporary file without a name."""
+        """Refuses a write to a file unless it is allowed. Directories are allowed, since opening one for writing creates an
+        unnamed temporary file."""
         if not isinstance(path, int) and not os.path.isdir(path):
             self._change(path)
 
     def change_entry(self, event: str, arguments: tuple[Any, ...]) -> None:
-        """Checks an audit event of ``_ENTRIES``. A case may prepare its own folders, so only handlers count."""
+        """Refuses an audit event of ``_ENTRIES``, such as a rename or a mkdir, unless its paths are allowed. It applies only in
+        strict mode and while a handler runs, since a test case may prepare its own directories."""
         if not (self.strict and self._running):
             return
         paths = arguments[_ENTRIES[event]]
@@ -275,8 +287,8 @@ class OutsideGuard:
             self.refuse(Action.WRITE, f"a change of the {kind} {os.fsdecode(path)}", _RECORDED)
 
     def temporary(self, path: Any) -> None:
-        """Allows writes to a name that ``tempfile`` has made, since only this process uses it. In the explorer,
-        a handler's name must be in the system's folder for such files."""
+        """Allows writes to a path that ``tempfile`` has created, since only this process uses it. In the explorer, a handler's
+        path is only allowed if it is in the system's temporary directory; other paths are added to ``made``."""
         name = os.path.realpath(os.fsdecode(path))
         if self.strict and self._running and os.path.dirname(name) != self._system_folder and not self.is_temporary(name):
             self.made.append(name)
@@ -284,7 +296,7 @@ class OutsideGuard:
             self._temporary.add(name)
 
     def is_temporary(self, resolved: str) -> bool:
-        """Returns whether a path may be written because ``tempfile`` has made it, or a folder above it."""
+        """Returns whether a path may be written because ``tempfile`` created it or one of its parent directories."""
         return resolved.startswith(tuple(self._temporary))
 
     def open_sqlite(self, database: Any) -> None:
@@ -295,63 +307,63 @@ class OutsideGuard:
         if os.path.realpath(path) not in self._files:
             self.refuse(Action.WRITE, f"a connection to another SQLite database, {path},", _OTHER_DATABASE)
 
-    # A handler, and what it leaves behind
+    # Tracking a handler and the threads and tasks that it starts
 
     def begin(self) -> None:
         """Notes that a handler begins in this thread."""
         self._running.append((threading.get_ident(), []))
 
     def end(self) -> None:
-        """Notes that the handler has returned or failed. Records threads that it did not join and tasks that are not done,
-        and ends them."""
+        """Called when a handler has returned or failed. Reports the threads that it did not join and the tasks that are not
+        done, and stops them."""
         self.before_end()
         _, started = self._running.pop(self._innermost())
-        if indirect := [one for one, _ in started if one in self._indirect]:
+        if indirect := [spawned for spawned, _ in started if spawned in self._indirect]:
             end_pools(indirect)
-        for one, where in started:
-            if isinstance(one, threading.Thread):
-                if one not in self._joined:
-                    if one in self._indirect:
+        for spawned, where in started:
+            if isinstance(spawned, threading.Thread):
+                if spawned not in self._joined:
+                    if spawned in self._indirect:
                         self.note(Action.LASTS, "threads that Python starts for this line", "", where)
                     else:
-                        self.note_left(one, where)
-                    if self.strict and isinstance(one, threading.Timer):
-                        one.cancel()
-                    one.join(_JOIN_S)
-                self._joined.discard(one)
-                if isinstance(one.run, Job):
-                    one.run.end()
-            elif isinstance(one, Job):
-                if one.future is not None and not one.future.done():
+                        self.note_left(spawned, where)
+                    if self.strict and isinstance(spawned, threading.Timer):
+                        spawned.cancel()
+                    spawned.join(_JOIN_S)
+                self._joined.discard(spawned)
+                if isinstance(spawned.run, Job):
+                    spawned.run.end()
+            elif isinstance(spawned, Job):
+                if spawned.future is not None and not spawned.future.done():
                     if not self.is_disturbed:
-                        self.note_left(one, where)
-                    one.end(_JOIN_S)
-            elif not one.done():
-                self.note(Action.LEFT, f"the task {getattr(one.get_coro(), '__qualname__', '')}", _WAIT, where)
-                one.cancel()
+                        self.note_left(spawned, where)
+                    spawned.end(_JOIN_S)
+            elif not spawned.done():
+                self.note(Action.LEFT, f"the task {getattr(spawned.get_coro(), '__qualname__', '')}", _WAIT, where)
+                spawned.cancel()
         self.collect()
 
-    def note_left(self, one: threading.Thread | Job, where: Where) -> None:
-        text = f"{one.name} in a thread pool" if isinstance(one, Job) else f"the thread {_NUMBER.sub('', one.name)}"
+    def note_left(self, spawned: threading.Thread | Job, where: Where) -> None:
+        text = f"{spawned.name} in a thread pool" if isinstance(spawned, Job) else f"the thread {_NUMBER.sub('', spawned.name)}"
         self.note(Action.LEFT, text, _WAIT, where)
 
-    def started(self, one: threading.Thread | asyncio.Task[Any] | Job) -> None:
-        """Notes that this thread starts ``one``."""
-        if isinstance(one, threading.Thread) and self.is_up() and self.works_for_handlers():
-            self._threads.add(one)
-        if self._running and (where := _asking()) is not None:
-            self._running[self._innermost()][1].append((one, where))
-            if self.strict and isinstance(one, threading.Thread):
-                vars(one)["run"] = Job(one.run)
+    def started(self, spawned: threading.Thread | asyncio.Task[Any] | Job) -> None:
+        """Records that the current thread is starting a thread, an asyncio task or a thread pool job."""
+        if isinstance(spawned, threading.Thread) and self.is_up() and self.works_for_handlers():
+            self._threads.add(spawned)
+        if self._running and (where := _find_starting_line()) is not None:
+            self._running[self._innermost()][1].append((spawned, where))
+            if self.strict and isinstance(spawned, threading.Thread):
+                vars(spawned)["run"] = Job(spawned.run)
                 files = (frame.f_code.co_filename for frame in _frames())
                 if not is_users(next(file for file in files if is_users(file) or not file.startswith(_PACKAGE))):
-                    self._indirect.add(one)
+                    self._indirect.add(spawned)
 
     def joined(self, thread: threading.Thread) -> None:
         self._joined.add(thread)
 
     def make_task(self, loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-        """Makes a task, as the task factory of an event loop."""
+        """A task factory for an event loop, which records each task that it creates."""
         task: asyncio.Task[Any] = asyncio.Task(coroutine, loop=loop, **options)
         self.started(task)
         return task
@@ -394,14 +406,14 @@ def _users_line() -> Where | None:
     return next((_where(frame) for frame in _frames() if is_users(frame.f_code.co_filename)), None)
 
 
-def _asking() -> Where | None:
+def _find_starting_line() -> Where | None:
     """Returns the user's line that started a thread or task. None if a library started it for its own purposes."""
     for frame in _frames():
         file = frame.f_code.co_filename
         if is_users(file):
             return _where(frame)
-        ours = file.startswith(_PACKAGE) and not file.endswith("/testing/clients.py")
-        if ours or "site-packages" in file or _POOLS in file:
+        is_bothends = file.startswith(_PACKAGE) and not file.endswith("/testing/clients.py")
+        if is_bothends or "site-packages" in file or _POOLS in file:
             return None
     return None
 
@@ -412,7 +424,8 @@ def _is_bytecode(resolved: str) -> bool:
 
 
 def is_logging() -> bool:
-    """Returns whether the file is opened by ``logging``. Log files are no effect of a handler."""
+    """Returns whether the ``logging`` package is making the current call. Writing a log file does not count as a handler's side
+    effect."""
     for frame in _frames():
         if is_users(frame.f_code.co_filename):
             return False
@@ -461,7 +474,8 @@ def _link(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
 
 
 def _is_relative(arguments: tuple[Any, ...]) -> bool:
-    """Returns whether an event ends with the descriptor of a folder, as in ``shutil.rmtree``, which has reported that."""
+    """Returns whether an audit event's path is relative to a directory descriptor. ``shutil.rmtree`` makes such calls, and its
+    own audit event has already been checked."""
     return isinstance(arguments[-1], int) and arguments[-1] != -1
 
 
@@ -472,9 +486,9 @@ _ENTRIES = {
     "os.link": slice(1, 2),
     "os.symlink": slice(1, 2),
 }
-"""The events that change something without opening it, and the arguments that name it."""
+"""The audit events that change the file system without opening a file, each with the slice of its arguments that are paths."""
 _FILES = {**_ENTRIES, **dict.fromkeys(("open", "sqlite3.connect", "tempfile.mkstemp", "tempfile.mkdtemp"), slice(1))}
-_HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
+_AUDIT_CHECKS: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
     "socket.connect": _connect,
     "socket.sendto": _connect,
     "socket.getaddrinfo": lambda guard, arguments: guard.look_up(*arguments[:2]),
@@ -492,10 +506,10 @@ _HEARING: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
 }
 
 
-def _heard(event: str, arguments: tuple[Any, ...]) -> None:
+def _audit_hook(event: str, arguments: tuple[Any, ...]) -> None:
     guard = GUARDS.now
-    if guard is not None and (hear := _HEARING.get(event)) is not None:
-        hear(guard, arguments)
+    if guard is not None and (check := _AUDIT_CHECKS.get(event)) is not None:
+        check(guard, arguments)
     if guard is not None and event in _ENTRIES:
         guard.change_entry(event, arguments)
     if guard is not None and event in _FILES and guard.on_allowed is not None and (event != "open" or arguments[2] & WRITING):

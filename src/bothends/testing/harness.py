@@ -102,11 +102,11 @@ class Harness:
 
     def _enter(self, stage: Stage) -> Self:
         self._opened = stage
-        for service in self._services:  # the stage puts the real caller back
+        for service in self._services:  # closing the test environment restores the real caller
             service.caller = SettlingCaller(stage.database_of(service), stage.clock, self.settle, self.settle_async)
         return self
 
-    # What a test sees
+    # Inspecting results
 
     @property
     def broker(self) -> Broker:
@@ -138,15 +138,15 @@ class Harness:
     def published(self, event: type[D]) -> list[D]:
         """Returns every event of this type that is in the topics, in order of publication within each topic."""
         declared = describe(event)
-        found: list[Any] = []
+        events: list[Any] = []
         for topic in self._stage.event_topics():
             for record in records_of(self.broker, topic):
                 message = from_record(record)
                 if message.type == declared.type and message.body is not None:
-                    found.append(event_of(message, declared))
-        return [one for one in found if one is not DROPPED]
+                    events.append(event_of(message, declared))
+        return [decoded for decoded in events if decoded is not DROPPED]
 
-    # Moving on
+    # Processing events and advancing time
 
     def settle(self) -> Self:
         """Publishes and handles events, and moves the clock to each retry, until no event and no retry waits.

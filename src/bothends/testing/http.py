@@ -28,7 +28,7 @@ from bothends.testing.stand_ins import WATCHING, CallFailed, CallTimedOut, Effec
 __all__ = ["Answer", "Answering", "answering", "http_answered"]
 
 Find: TypeAlias = Callable[[str, int], "Answering | None"]
-"""Returns the stand-in for a host and a port."""
+"""A function that returns the stand-in for a host and a port, or None."""
 _KEY = re.compile("idempoten(cy|t|ce)|^paypal-request-id$|dedup(lication)?_?(key|id)", re.IGNORECASE)
 _OVERWRITING = frozenset({"PUT", "DELETE"})
 _ID = re.compile(r"/(?!v\d+(/|$))[^/]*\d[^/]*")
@@ -36,7 +36,7 @@ _READING = frozenset({"GET", "HEAD", "OPTIONS"})
 
 
 class Answering(RecordedPort):
-    """A stand-in for one server, made by ``answering``."""
+    """A fake HTTP server, created by ``answering``, that passes requests to a function and records them for the explorer."""
 
     def __init__(self, url: str, app: Any) -> None:
         parts = urlsplit(url)
@@ -46,7 +46,7 @@ class Answering(RecordedPort):
         self.place = (parts.hostname, parts.port or (443 if parts.scheme == "https" else 80))
 
     def answer(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
-        """Passes a request to the stand-in, and records it."""
+        """Returns the stand-in's response to a request. The request is recorded if the explorer is running a handler."""
 
         def ask() -> Answer:
             answered: Answer = self._port(verb, path, headers, body)
@@ -59,7 +59,8 @@ class Answering(RecordedPort):
         return answered
 
     def _described(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> OutsideCall:
-        """Makes an argument of each field and of a path with ids, so that a value that varies hides no other."""
+        """Describes an HTTP request as a ``RecordedExternalCall``. Each query or body field, and a path that contains ids,
+        becomes a separate argument, so a value that varies between runs does not hide differences in the others."""
         plain, _, query = path.partition("?")
         general = _ID.sub("/*", plain)
         fields = {"path": plain} if general != plain else {}
@@ -92,12 +93,12 @@ def _fields(body: bytes, content_type: str) -> dict[str, str]:
 
 
 def _parts(body: bytes, content_type: str) -> dict[str, str]:
-    found: dict[str, str] = {}
+    fields: dict[str, str] = {}
     for part in BytesParser().parsebytes(f"Content-Type: {content_type}\r\n\r\n".encode() + body).walk():
         if isinstance(content := part.get_payload(decode=True), bytes):
             name = str(part.get_param("name", "body", "content-disposition"))
-            found[name] = found.get(name, "") + content.decode("utf-8", "backslashreplace")
-    return found
+            fields[name] = fields.get(name, "") + content.decode("utf-8", "backslashreplace")
+    return fields
 
 
 def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answer]) -> Answering:
@@ -117,8 +118,8 @@ def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answ
 
 
 class _Response(io.BytesIO):
-    """Asks the stand-in when the status line is read. A crash any sooner would leave a half-made ``HTTPResponse``, whose
-    finalizer prints a traceback from Python 3.13 on."""
+    """A response stream that calls the stand-in only when the status line is read. An injected crash any earlier would leave a
+    half-initialised ``HTTPResponse``, whose finalizer prints a traceback on Python 3.13 and later."""
 
     def __init__(self, ask: Callable[[], Answer]) -> None:
         super().__init__()
@@ -134,7 +135,7 @@ class _Response(io.BytesIO):
 
 
 class _Socket:
-    """A connection to a stand-in: sent bytes are a request, received bytes its answer."""
+    """A fake socket for ``http.client``: it parses the bytes sent as a request to a stand-in, and returns the response."""
 
     def __init__(self, server: Answering) -> None:
         self._server = server
@@ -163,8 +164,8 @@ class _Socket:
 
 @contextmanager
 def http_answered(servers: Sequence[RecordedPort], others: Find = lambda host, port: None) -> Iterator[None]:
-    """Sends requests of running handlers to the stand-ins among ``servers`` within the block, or to those of ``others``. The
-    rest is refused."""
+    """Within the block, routes HTTP requests to the matching stand-in in ``servers``, or to the stand-in that ``others``
+    returns. Other requests take their normal path, where the guard refuses them."""
     places = {server.place: server for server in servers if isinstance(server, Answering)}
 
     def find(host: str, port: int) -> Answering | None:
@@ -184,7 +185,8 @@ def http_answered(servers: Sequence[RecordedPort], others: Find = lambda host, p
 
 
 def _replace_curl(find: Find, put: Put) -> None:
-    """Imports pycurl if it is installed, since the code may do so only when it runs."""
+    """Patches pycurl to use stand-ins. It is imported here if it is installed, since the code under test may import it
+    lazily."""
     try:
         from bothends.testing import curl
     except ImportError:
@@ -209,7 +211,8 @@ def _replace_transports(httpx: Any, find: Find, put: Put) -> None:
     plain_async = httpx.AsyncHTTPTransport.handle_async_request
 
     def server_for(request: Any) -> Answering | None:
-        """Returns the stand-in. If there is none, asks the guard here, where the user's line is on the stack."""
+        """Returns the stand-in for the request's server. If there is none, checks the call with the guard right here, while the
+        user's line is still on the stack."""
         host = request.url.host
         port = request.url.port or (443 if request.url.scheme == "https" else 80)
         server = find(host, port)
@@ -222,8 +225,8 @@ def _replace_transports(httpx: Any, find: Find, put: Put) -> None:
         try:
             status, answer, headers = parts_of(server.answer(request.method, path, Headers(request.headers.items()), body))
         except CallFailed as error:  # as httpx's own transports raise it
-            kind = httpx.ReadTimeout if isinstance(error, CallTimedOut) else httpx.ReadError
-            raise kind(str(error), request=request) from error
+            error_class = httpx.ReadTimeout if isinstance(error, CallTimedOut) else httpx.ReadError
+            raise error_class(str(error), request=request) from error
         return httpx.Response(status, content=answer, headers=httpx.Headers(headers, "latin-1"), request=request)
 
     def handle_request(transport: Any, request: Any) -> Any:

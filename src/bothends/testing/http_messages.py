@@ -1,4 +1,4 @@
-"""The parts of HTTP requests and answers that the stand-ins for all clients share."""
+"""HTTP request and response helpers shared by the stand-ins for all HTTP clients."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from bothends.errors import ConfigError
 __all__ = ["Answer", "Headers", "head_of", "parts_of"]
 
 Answer: TypeAlias = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
-"""Status, body, and any headers."""
+"""A stand-in's HTTP response: status, body and, optionally, headers."""
 _HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+: [\t -~\xa0-\xff]*", re.ASCII)
 _FRAMING = ("content-length", "transfer-encoding", "connection")
-"""Headers that describe the transport, which is not the stand-in's."""
+"""Headers that describe the transport, and that a stand-in therefore cannot set."""
 
 
 class Headers(Mapping[str, str]):
-    """Finds a header by its name in any case. Iteration gives names in lower case."""
+    """A read-only mapping of HTTP headers with case-insensitive lookup. Iteration gives names in lower case."""
 
     def __init__(self, given: Iterable[tuple[str, str]]) -> None:
         self._values = {name.lower(): value for name, value in given}
@@ -46,7 +46,7 @@ def parts_of(answer: Answer) -> tuple[int, bytes, dict[str, str]]:
 
 
 def head_of(status: int, body: bytes, headers: Mapping[str, str]) -> bytes:
-    """Returns the lines of a response that come before its body."""
+    """Returns the status line and headers of an HTTP response, as bytes."""
     lines = [f"HTTP/1.1 {status} {http.client.responses.get(status, '')}", f"Content-Length: {len(body)}", "Connection: close"]
     lines += [f"{name.title()}: {value}" for name, value in headers.items()]
     return "".join(f"{line}\r\n" for line in (*lines, "")).encode("latin-1")

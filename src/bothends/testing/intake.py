@@ -1,4 +1,4 @@
-"""One consumer in a harness: the real inbox and retries, on one connection, one step at a time."""
+"""Runs a consumer step by step in a test harness, with the real inbox and retry logic on a single connection."""
 
 from __future__ import annotations
 
@@ -36,13 +36,15 @@ TAKE_MAX = 500
 """Largest number of records taken from the broker at once."""
 LEASES_MAX = 100
 LEASE_S = 60.0
-"""Lease of keys and outside calls. Long, since a test may stand in a debugger and no other worker needs to take over."""
+"""The lease duration for keys and external calls. It is long because a test may be paused in a debugger, and no other worker
+needs to take over."""
 _MARGIN_S = 0.001
-"""The step of SQLite's clock."""
+"""The resolution of SQLite's clock, in seconds."""
 
 
 class _InterruptibleRunner(Runner):
-    """Handlers run on the test's thread, so Ctrl-C arrives in them. It is raised again when the run is rolled back."""
+    """A handler runner that lets Ctrl-C stop a test. Handlers run on the test's thread, so they receive the
+    ``KeyboardInterrupt``; it is re-raised once their transaction has been rolled back."""
 
     _interrupt: KeyboardInterrupt | None = None
 
@@ -60,7 +62,7 @@ class _InterruptibleRunner(Runner):
 
 
 class Intake:
-    """Reads records and retries keys for one consumer.
+    """Drives one consumer in a test harness: fetches its records from the broker and finds its due retries.
 
     Run the batches and retries that it returns on ``runner``, which is an ``AsyncRunner`` if the handlers are coroutines.
     """
@@ -107,10 +109,10 @@ class Intake:
         )
         self._waker = LineWaker(self.plan)
         self.has_lines = False
-        """Whether keys waited in a line when retries were last looked for."""
+        """Whether any key was in a wait queue at the last check for retries."""
         check_middleware(self.plan)
-        kind = AsyncRunner if consumer.is_async else _InterruptibleRunner
-        self.runner: Runner | AsyncRunner = kind(self.plan, resources=resources)
+        runner_class = AsyncRunner if consumer.is_async else _InterruptibleRunner
+        self.runner: Runner | AsyncRunner = runner_class(self.plan, resources=resources)
         self._subscription: Subscription = broker.subscribe(
             consumer.name,
             consumer.topics,
@@ -172,7 +174,8 @@ class Intake:
         return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
 
     def _wake_lines(self) -> float | None:
-        """Returns the seconds until the next key of a line is due, or None if none waits for a time."""
+        """Wakes the keys in wait queues that may run now. Returns the seconds until the next key is due, or None if no key is
+        waiting for a point in time."""
         if self.outages.is_active():
             self.database.run(self.outages.refresh(self.plan))
         if not any(gate.is_active() for gate in self.plan.gates):

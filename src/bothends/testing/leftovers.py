@@ -1,4 +1,5 @@
-"""Ends what handlers leave behind in an exploration. After it, nothing would keep that from the user's real systems."""
+"""Stops the threads and pools that handlers leave running in an exploration. Once the guard ends, nothing would keep them away
+from the user's real systems."""
 
 from __future__ import annotations
 
@@ -13,8 +14,8 @@ __all__ = ["Job", "end_pools"]
 
 
 def end_pools(threads: Sequence[object]) -> None:
-    """Terminates the pools of ``multiprocessing`` that have one of these threads. A pool replaces a worker that is ended, and
-    waits for its other threads when the process exits."""
+    """Terminates the ``multiprocessing`` pools that own one of these threads. Stopping only the threads is not enough: a pool
+    replaces a stopped worker, and waits for its other threads when the process exits."""
     for finalizer in list(getattr(sys.modules.get("multiprocessing.util"), "_finalizer_registry", {}).values()):
         owner = getattr(finalizer, "_weakref", None)
         if owner is not None and getattr(pool := owner(), "_worker_handler", None) in threads:
@@ -26,11 +27,12 @@ class _Ended(BaseException):
 
 
 class Job:
-    """The function of a thread, or one that a thread pool runs. ``_lock`` guards ``_thread`` and ``_is_ended``."""
+    """Wraps the function of a thread or a thread pool job so that the guard can abort it. ``_lock`` guards ``_thread`` and
+    ``_is_ended``."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self.future: Future[Any] | None = None
-        """Set if a pool runs it."""
+        """The job's future, if a thread pool runs it."""
         self.name = getattr(function, "__name__", "work")
         self._function = function
         self._lock = threading.Lock()
@@ -52,8 +54,8 @@ class Job:
             return None
 
     def end(self, after_s: float = 0.0) -> None:
-        """Keeps the job from starting, or raises an error in it at its next line of Python. A pool's job gets ``after_s``
-        seconds to finish first."""
+        """Aborts the job: prevents it from starting, or raises an exception in it at its next line of Python. A pool's job gets
+        ``after_s`` seconds to finish first."""
         if self.future is not None:
             wait([self.future], after_s)
         with self._lock:

@@ -1,7 +1,7 @@
 """Watches libraries that connect or start processes in C, where Python's audit hook does not see them.
 
-Methods are replaced in their class, so it does not matter when a client was made, or where it is kept. A library is not
-imported for this: it is watched as soon as anybody imports it.
+Methods are patched on their class, so it does not matter when a client was created or where it is kept. This module does not
+import the libraries: each is patched as soon as other code imports it.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ _PORTS = {"http": 80, "https": 443}
 
 
 class _Watcher:
-    """Also finds modules for ``sys.meta_path``, to hear of their import."""
+    """Patches C libraries so that they check with the guard before they connect. It is also a ``sys.meta_path`` finder, so that
+    it can patch libraries that are imported later."""
 
     def __init__(self, guard: OutsideGuard, put: Put) -> None:
         self.guard = guard
@@ -34,7 +35,8 @@ class _Watcher:
         self._finding: set[str] = set()
 
     def ask_before(self, owner: Any, names: str, ask: Callable[..., None]) -> None:
-        """Makes those of these functions that ``owner`` has call ``ask`` first, with their positional arguments."""
+        """Patches each method in the space-separated ``names`` that ``owner`` has. While the guard is active, the method first
+        calls ``ask`` with its positional arguments."""
 
         def asking(plain: Any) -> Any:
             def call(*arguments: Any, **options: Any) -> Any:
@@ -49,7 +51,7 @@ class _Watcher:
                 self._put(owner, name, asking(getattr(owner, name)))
 
     def call(self, library: str, place: str = "") -> None:
-        """Refuses a call to ``host:port``, or to a server that is not known."""
+        """Refuses a call that ``library`` makes to ``place`` (``host:port``), or to an unknown server if ``place`` is empty."""
         self.guard.refuse(Action.CALL, f"a call {f'to {place} ' if place else ''}with {library}", _RECORDED)
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
@@ -74,7 +76,11 @@ class _Watcher:
 
 @contextmanager
 def native_watched(guard: OutsideGuard, put: Put) -> Iterator[None]:
-    """Only for the explorer. Tests with a ``Harness`` rely on these libraries, and run a handler only as often as they ask."""
+    """Within the block, makes the known C libraries check with ``guard`` before they connect or start a process.
+
+    Does nothing unless the guard is strict, as in the explorer. Tests with a ``Harness`` rely on these libraries, and do not
+    repeat handlers unless asked to.
+    """
     if not guard.strict:
         yield
         return
@@ -87,7 +93,9 @@ def native_watched(guard: OutsideGuard, put: Put) -> Iterator[None]:
         yield
     finally:
         if sys.meta_path:  # None while the interpreter ends
-            sys.meta_path = [one for one in sys.meta_path if one is not watcher]  # an import may be reading the old list
+            sys.meta_path = [
+                finder for finder in sys.meta_path if finder is not watcher
+            ]  # an import may be reading the old list
 
 
 def _pycurl(watcher: _Watcher, pycurl: Any) -> None:
@@ -127,7 +135,7 @@ def _methods(library: str, owner: str, names: str, watcher: _Watcher, module: An
 
 
 def _multiprocessing(watcher: _Watcher, module: Any) -> None:
-    """Only a forked process is reported to the audit hook."""
+    """Refuses every process that ``multiprocessing`` starts. The audit hook only sees the forked ones."""
     refuse = partial(watcher.guard.refuse, Action.WRITE, "another process (multiprocessing)", _RECORDED)
     watcher.ask_before(module.BaseProcess, "start", lambda *_: refuse())
 

@@ -38,23 +38,23 @@ def open_now() -> list[str]:
 
 def _places() -> list[str]:
     files = {file.fileno() for file in gc.get_objects() if type(file) is FileIO and not file.closed}
-    found = {place for fd in map(int, os.listdir("/dev/fd")) if fd >= _STANDARD for place in _place(fd, files)}
-    return sorted(found - set(_log_files()))
+    places = {place for fd in map(int, os.listdir("/dev/fd")) if fd >= _STANDARD for place in _place(fd, files)}
+    return sorted(places - set(_log_files()))
 
 
 def _place(fd: int, files: set[int]) -> Iterator[str]:
-    """Yields the path or address behind a file descriptor.
+    """Yields the path or peer address behind a file descriptor, if it is a writable file or a network connection.
 
-    ``files`` are the descriptors of Python's file objects. Of others only SQLite databases count, since pytest, for
-    example, keeps the terminal's output open while it captures.
+    ``files`` are the descriptors of Python's file objects. Any other file only counts if it is an SQLite database, since
+    pytest, for example, keeps the terminal's output open while it captures.
     """
     with contextlib.suppress(OSError):  # already closed again, or not connected
-        kind = os.fstat(fd).st_mode
-        if stat.S_ISSOCK(kind):
+        mode = os.fstat(fd).st_mode
+        if stat.S_ISSOCK(mode):
             with socket.socket(fileno=os.dup(fd)) as copy:
                 if copy.family in (socket.AF_INET, socket.AF_INET6):
                     yield "{}:{}".format(*copy.getpeername()[:2])
-        elif stat.S_ISREG(kind) and fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY:
+        elif stat.S_ISREG(mode) and fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY:
             path = path_of(fd)
             if os.path.exists(path) and (fd in files or os.pread(fd, len(_SQLITE), 0) == _SQLITE):  # not deleted
                 yield path

@@ -1,4 +1,4 @@
-"""Lets ``settle`` end although a system stays unavailable."""
+"""Lets ``Harness.settle`` finish even if an external system stays unavailable."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ __all__ = ["SettlingOutageGate"]
 
 _TRIES_MAX = 30
 _FOLLOWED_MAX_S = 3_600.0
-"""Under a slow limit, that many tries would use up a message's patience."""
+"""The harness gives up on a message that has waited this many seconds for an outage. Under a slow rate limit, ``_TRIES_MAX``
+tries would take so long that the message exceeded its maximum wait."""
 
 
 class SettlingOutageGate(OutageGate):
-    """Counts the runs in a row that have cost no attempt and brought nothing. All time that a test lets pass counts as time in
-    which messages were tried."""
+    """The outage gate of a test harness. It counts consecutive runs that failed without using a retry, and gives up after
+    ``_TRIES_MAX`` of them. All time that the test skips counts as time during which messages were tried."""
 
     def __init__(self, *, sets_aside: bool) -> None:
         super().__init__(untried_max_s=math.inf, sets_aside=sets_aside)
@@ -29,7 +30,7 @@ class SettlingOutageGate(OutageGate):
 
     @property
     def has_given_up(self) -> bool:
-        """Whether messages that wait for a system are left until the next ``settle``."""
+        """Whether messages that wait for an unavailable system are left parked until the next ``settle``."""
         return self.futile_runs >= _TRIES_MAX
 
     def note_failure(self, config: ConsumerView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:

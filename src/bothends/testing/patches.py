@@ -1,7 +1,7 @@
-"""Replaces attributes and environment variables for a while.
+"""Temporarily replaces attributes and environment variables.
 
-Several users may replace the same attribute and end in any order, since a ``Scenario`` may end when it is
-garbage-collected. The attribute gets its original value back when the last of them has ended.
+Several callers may replace the same attribute and finish in any order, since a ``Scenario`` may end when it is
+garbage-collected. The original value is restored when the last of them has finished.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ __all__ = ["Put", "replacing"]
 Put = Callable[[Any, str, Any], None]
 """Function that sets an attribute of an owner, or a variable of ``os.environ``, until the block ends."""
 _IMMUTABLE = 1 << 8
-"""The flag of a class that is written in C."""
+"""``Py_TPFLAGS_IMMUTABLETYPE``, the flag of a C class whose attributes cannot be set."""
 
 
 class _Replaced:
-    """One replaced attribute, with the replacements that are still in use, the newest last.
+    """A patched attribute, with its original value and the replacements that are still active, newest last.
 
-    The garbage collector may end a user, and so call ``take_back``, between any two of these lines.
+    The garbage collector may finalize a caller, and so call ``take_back``, between any two lines of these methods.
     """
 
     def __init__(self, owner: Any, name: str) -> None:
@@ -41,20 +41,20 @@ class _Replaced:
         elif isinstance(owner, type) and owner.__flags__ & _IMMUTABLE:
             self._set = self._delete = _force
         self._own: list[Any] = []
-        """The original value, if the owner itself has the attribute."""
+        """A list with the original value, or an empty list if the attribute was inherited or missing."""
         self._values: list[Any] = []
 
     def put(self, value: Any) -> None:
         if not self._values:
             self._own = [self._held[self._name]] if self._name in self._held else []
         self._values.append(value)
-        self._show()
+        self._apply_newest()
 
     def take_back(self, value: Any) -> None:
         self._values.remove(value)
-        self._show()
+        self._apply_newest()
 
-    def _show(self) -> None:
+    def _apply_newest(self) -> None:
         shown = None
         while shown != (shown := self._values[-1:] or self._own):
             if shown:
@@ -63,15 +63,16 @@ class _Replaced:
                 self._delete(self._owner, self._name)
 
 
-def _force(kind: type, name: str, *value: Any) -> None:
+def _force(cls: type, name: str, *value: Any) -> None:
     """Sets or deletes a method of a class that refuses ``setattr``. Calls from C do not see the change."""
-    [attributes] = gc.get_referents(vars(kind))
-    former = attributes.get(name)  # the interpreter's caches point to it until they are told
+    [attributes] = gc.get_referents(vars(cls))
+    # Keep the old value alive until PyType_Modified has cleared the interpreter's caches, which point to it.
+    former = attributes.get(name)
     if value:
         attributes[name] = value[0]
     else:
         del attributes[name]
-    ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))
+    ctypes.pythonapi.PyType_Modified(ctypes.py_object(cls))
     del former
 
 

@@ -1,4 +1,4 @@
-"""Runs the real relay in the thread of a test, until no event waits."""
+"""Runs the real relay in a test's own thread until the outbox has no due events."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from bothends.testing.databases import StageDatabase
 __all__ = ["Publishing", "added_ids", "records_of", "take_events"]
 
 PASS_MAX_S = 30.0
-"""Real seconds after which a pass fails. With the memory broker it takes much less."""
+"""The wall-clock timeout in seconds for draining an outbox. With the memory broker it takes much less."""
 _COUNT_MAX = 1_000
 _NEWEST_MAX = 100_000
 _PAGE = 1_000
 
 
 class Publishing:
-    """Publishes the waiting events of one database."""
+    """Runs a relay on demand to publish the waiting outbox events of one test database."""
 
     def __init__(self, database: StageDatabase, broker: Broker, policies: Mapping[str, Retry]) -> None:
         self._database = database
@@ -62,7 +62,7 @@ def records_of(broker: Broker, topic: str, offset: int = 0) -> Iterator[Record]:
 
 
 class _UntilIdle(threading.Event):
-    """An event that counts as set as soon as no event is due."""
+    """A stop event for the relay that counts as set as soon as the outbox has no due events."""
 
     def __init__(self, idle: Callable[[], bool]) -> None:
         super().__init__()
@@ -92,11 +92,11 @@ def _due(store: Store) -> Steps[int]:
         waiting = yield Sql(
             f"select '', count(*) from {table(store, 'outbox')} where deliver_at is null or deliver_at <= {now}"
         )
-    found = sum(int(row[1]) for row in waiting.rows)
+    count = sum(int(row[1]) for row in waiting.rows)
     for name, column in (("delayed", "deliver_at"), ("held", "next_at"), ("timers", "due_at")):
         result = yield Sql(f"select count(*) from {table(store, name)} where {column} <= {now}")
-        found += int(result.rows[0][0])
-    return found
+        count += int(result.rows[0][0])
+    return count
 
 
 def _topics(store: Store) -> Steps[list[str]]:

@@ -1,5 +1,4 @@
-"""Scenario: plays a story in rounds, in which the test says beforehand which handlers fail and which acknowledgements are
-lost.
+"""``Scenario`` runs a service in rounds. The test declares in advance which handlers fail and which acknowledgements are lost.
 
 The trace is the same every time. The real relay, inbox and retries do the work.
 """
@@ -39,7 +38,7 @@ ROUNDS_MAX = 10_000
 
 @dataclasses.dataclass(slots=True)
 class _Waiting:
-    """One message in the queue of one consumer."""
+    """An unfinished message in a scenario's queue for one consumer."""
 
     number: int
     record: Record
@@ -50,6 +49,8 @@ class _Waiting:
 
 @dataclasses.dataclass(slots=True)
 class _Queue:
+    """A consumer's state in a scenario: its unfinished messages, and how many of its acknowledgements are to be lost."""
+
     intake: Intake
     loses: int = 0
     """Number of the next acknowledgements that will be lost."""
@@ -57,7 +58,8 @@ class _Queue:
 
 
 class _UnlimitedStage(Stage):
-    """A scenario's script alone says which message runs when."""
+    """A test environment that ignores rate and concurrency limits, so only the scenario's script decides when a message
+    runs."""
 
     obeys_limits = False
 
@@ -185,7 +187,7 @@ class Scenario:
         return self._queues[consumer]
 
     def _collect(self) -> None:
-        """Publishes the added events, and gives each consumer its copy."""
+        """Publishes the outbox's events, and appends each to the queue of every consumer that reads its topic."""
         stage = self._stage
         database = stage.database_of(None)
         order = {id: place for place, id in enumerate(database.run(added_ids(database.store)))}

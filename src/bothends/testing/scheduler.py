@@ -1,4 +1,4 @@
-"""Runs a harness until no event waits: decides which consumer works next. The real engine does the work."""
+"""Runs a harness until it is idle, by deciding which consumer runs next. The real engine does the work."""
 
 from __future__ import annotations
 
@@ -17,27 +17,29 @@ __all__ = ["ROUNDS_MAX", "settling"]
 ROUNDS_MAX = 200
 """Largest number of rounds in one ``settle``. Each event that is caused by another, and each retry, takes one round."""
 _LIMITED_ROUNDS_MAX = 50_000
-"""So many more rounds are allowed while messages wait for a limit or another system, which may let only one pass in each."""
+"""The number of extra rounds allowed while messages wait for a limit or an unavailable system, since a round may then handle
+only one message."""
 
 Work: TypeAlias = "tuple[Intake, Commands[None]]"
 Working: TypeAlias = Generator[Work, None, list[str]]
-"""Yields work, which the caller must finish before it asks for the next. Returns the names of the consumers that worked."""
+"""A generator of work items, each of which the caller must run before it asks for the next. It returns the names of the
+consumers that had work."""
 Delivered: TypeAlias = list[tuple[Intake, list[Record]]]
 
 
 def settling(stage: Stage, *, deliver_twice: bool) -> Generator[Work, None, None]:
-    """Yields work until no event and no retry waits. The caller must finish each piece before it asks for the next. Raises
-    AssertionError."""
+    """Yields work items until no event and no retry is pending. The caller must run each item before it asks for the next.
+    Raises AssertionError if the flow does not end, or if a second delivery changes anything."""
     stage.refuse_open_writers()
     for intake in stage.intakes:
         intake.outages.futile_runs = 0
     delivered: Delivered = []
-    yield from _until_still(stage, delivered)
+    yield from _run_until_idle(stage, delivered)
     if deliver_twice and delivered:
         yield from _again(stage, delivered)
 
 
-def _until_still(stage: Stage, delivered: Delivered) -> Generator[Work, None, None]:
+def _run_until_idle(stage: Stage, delivered: Delivered) -> Generator[Work, None, None]:
     moved: list[str] = []
     rounds = {False: 0, True: 0}
     while rounds[False] < ROUNDS_MAX and rounds[True] < _LIMITED_ROUNDS_MAX:
@@ -90,7 +92,8 @@ def _waiting(stage: Stage) -> list[str]:
 
 
 class _Left(NamedTuple):
-    """The state that a second delivery must not change."""
+    """The observable results of a test, which a second delivery must not change: table rows, topic sizes and the dead letter
+    count."""
 
     tables: list[Snapshot]
     topics: dict[str, int]
@@ -108,13 +111,14 @@ def _left(stage: Stage) -> _Left:
 
 
 def _again(stage: Stage, delivered: Delivered) -> Generator[Work, None, None]:
+    """Delivers every record a second time, and raises AssertionError if that changes any table, topic or the dead letters."""
     once = _left(stage)
     for intake, records in list(delivered):
         if intake.consumer.at_most_once:
             continue  # at most once: acknowledged before it is handled, so a broker never delivers it again
         for batch in intake.read(records):
             yield intake, batch.commands()
-    yield from _until_still(stage, [])
+    yield from _run_until_idle(stage, [])
     twice = _left(stage)
     lines = [line for before, after in zip(once.tables, twice.tables, strict=True) for line in difference(before, after)]
     lines += [

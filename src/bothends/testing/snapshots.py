@@ -1,4 +1,4 @@
-"""Reads the users' own tables, to compare the results of one delivery and of two."""
+"""Reads the application's tables, to compare their content after one delivery and after two."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def snapshot(store: Store) -> Steps[Snapshot]:
             "select '\"' || replace(name, '\"', '\"\"') || '\"' from sqlite_master where type = 'table'"
             " and name not like 'bothends\\_%' escape '\\' and name not like 'sqlite\\_%' escape '\\' order by 1"
         )
-    found: dict[str, Counter[tuple[str, ...]]] = {}
+    tables: dict[str, Counter[tuple[str, ...]]] = {}
     for (name,) in result.rows:
         rows = yield Sql(f"select * from {name} limit {ROWS_MAX + 1}")  # the database's catalogue has quoted the name
         if len(rows.rows) > ROWS_MAX:
             raise ValueError(f"deliver_twice compares whole tables, and {name} has more than {ROWS_MAX} rows")
-        found[str(name)] = Counter(_as_text(row) for row in rows.rows)
-    return found
+        tables[str(name)] = Counter(_as_text(row) for row in rows.rows)
+    return tables
 
 
 def _as_text(row: tuple[Any, ...]) -> tuple[str, ...]:
@@ -49,7 +49,7 @@ def _as_text(row: tuple[Any, ...]) -> tuple[str, ...]:
 
 
 def difference(once: Snapshot, twice: Snapshot) -> list[str]:
-    """Describes the changes by a second delivery, as lines to read. Empty if there are none."""
+    """Returns readable lines that describe the rows that a second delivery added or removed. Empty if nothing changed."""
     lines = []
     for name in sorted(once.keys() | twice.keys()):
         before = once.get(name, Counter())

@@ -46,10 +46,11 @@ def refuse_django(services: Sequence[Service]) -> None:
 
 
 class Stage:
-    """The opened services of one test.
+    """The environment of one test: its services, with their databases, consumers and relays, a memory broker and a virtual
+    clock.
 
-    ``urls`` has the database of each service, by name. ``resources``, also by name, replace lifespans. Handlers may call
-    ``servers``, and without ``guard`` do anything.
+    ``urls`` maps each service's name to its database. ``resources``, also by name, replace lifespans. Handlers may call
+    ``servers``; if ``guard`` is false, they may do anything.
     """
 
     obeys_limits = True
@@ -90,7 +91,8 @@ class Stage:
     # Opening and closing
 
     def open(self) -> None:
-        """Opens everything. Raises ConfigError for services that do not go together; then everything is closed again."""
+        """Opens the databases, lifespans and consumers. If the services are incompatible, closes everything again and raises
+        ConfigError."""
         try:
             self._watch()
             with self._refusing():
@@ -101,7 +103,7 @@ class Stage:
             raise
 
     async def open_async(self) -> None:
-        """Opens everything on the running event loop."""
+        """Does the same as ``open``, on the running event loop."""
         try:
             self._watch()
             with self._refusing():
@@ -143,8 +145,8 @@ class Stage:
 
     @contextmanager
     def _refusing(self) -> Iterator[None]:
-        """Refuses actions outside of this process while the user's code runs in the block. Raises AssertionError if there
-        were any."""
+        """Activates the guard while the user's code runs in the block. Raises AssertionError afterwards if the guard refused
+        any side effect."""
         if not self._guarded:
             yield
             return
@@ -166,15 +168,15 @@ class Stage:
                 effect="a library's thread tried it while a handler ran; the test goes on",
                 do="if a handler gives that library work, replace it in the test",
             )
-        refused = [one for one in guard.attempts if one.action is not Action.LEFT]
+        refused = [attempt for attempt in guard.attempts if attempt.action is not Action.LEFT]
         guard.attempts.clear()
         if refused:
-            said = "\n".join(f"{one.where}: {one.text} was refused: {one.advice}" for one in refused)
-            raise AssertionError(f"{said}\n{_WAYS_OUT}")
+            report = "\n".join(f"{attempt.where}: {attempt.text} was refused: {attempt.advice}" for attempt in refused)
+            raise AssertionError(f"{report}\n{_WAYS_OUT}")
 
     def _entering(self) -> Any:
-        """Imports the modules that register handlers, then yields the lifespan of each service, which the caller must
-        enter."""
+        """Imports the modules that register handlers, then yields (service name, lifespan) for each lifespan, which the caller
+        must enter."""
         for module in dict.fromkeys(name for service in self.services for name in service.include):
             importlib.import_module(module)
         for service in self.services:
@@ -237,7 +239,8 @@ class Stage:
         return moved
 
     def carry_out(self, intake: Intake, commands: Commands[None]) -> None:
-        """Runs the engine's commands in this thread."""
+        """Runs a batch or retry of ``intake``'s consumer, given as the engine's commands, in this thread and under the
+        guard."""
         with self._refusing():
             if isinstance(intake.runner, AsyncRunner):
                 self.run(intake.runner.drive(commands))
@@ -253,7 +256,7 @@ class Stage:
             await asyncio.to_thread(self.carry_out, intake, commands)
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        """Runs one coroutine on the stage's own event loop, which is the same during the whole test."""
+        """Runs a coroutine on this environment's own event loop, which stays the same for the whole test."""
         try:
             self.refuse_running_loop()
         except RuntimeError:
@@ -276,13 +279,13 @@ class Stage:
             database.refuse_open_writers()
 
     def forward(self, seconds: float) -> None:
-        """Moves the clock forward, also that of every database."""
+        """Moves the virtual clock and the clock of every database forward."""
         self.clock.forwarded_s += seconds
         for database in self.databases.values():
             database.forward(seconds)
 
     def advance(self, seconds: float) -> None:
-        """Moves the clock forward for jobs too, and forgets what has expired by then."""
+        """Moves all clocks forward, including that of scheduled jobs, and deletes the inbox rows that have expired by then."""
         self.refuse_open_writers()
         self.forward(seconds)
         for database in self.databases.values():
@@ -310,7 +313,7 @@ class Stage:
     def database_of(self, service: Service | str | None) -> StageDatabase:
         """Returns the database of ``service``, a Service or its name. None is allowed if there is only one database."""
         if isinstance(service, str):
-            named = {one.name: one for one in self.services}
+            named = {candidate.name: candidate for candidate in self.services}
             if service not in named:
                 raise ConfigError(f"this harness has no service {service!r}, only {', '.join(named)}")
             service = named[service]
@@ -321,7 +324,9 @@ class Stage:
                 raise ConfigError(f"service {service.name} is not in this harness")
             return self.databases[(self._urls[service.name], service.schema)]
         if len(self.databases) > 1:
-            raise ConfigError(f"there are several databases; say whose: {', '.join(one.name for one in self.services)}")
+            raise ConfigError(
+                f"there are several databases; say whose: {', '.join(candidate.name for candidate in self.services)}"
+            )
         return next(iter(self.databases.values()))
 
     def intakes_on(self, database: StageDatabase) -> list[Intake]:
@@ -329,8 +334,8 @@ class Stage:
 
     def dead(self) -> list[Dead]:
         """Returns the open dead letters, oldest first in each database."""
-        found: list[Dead] = []
+        letters: list[Dead] = []
         for database in self.databases.values():
             consumers = {intake.number: intake.consumer for intake in self.intakes_on(database)}
-            found += database.run(dead_of(database.store, consumers))
-        return found
+            letters += database.run(dead_of(database.store, consumers))
+        return letters

@@ -41,22 +41,22 @@ _EVICTING = frozenset({"invalidate", "evict", "purge"})
 _DELETING = frozenset({"delete", "remove", "unlink", "rmtree", *_EVICTING})
 _SETTING = frozenset({"set", "setex", "hset", "upsert", "overwrite", "replace", "expire"})
 _STORING = frozenset({"put", "write", "save", "store", "upload", "index"})
-"""Verbs that may overwrite or append. Only the stand-in's data tells which."""
+"""Method name prefixes that may mean either overwrite or append. Only a change in the stand-in's data shows which."""
 _VALUES = re.compile("value|body|data|text|content|doc|payload|ttl|timeout|seconds|^ex$", re.IGNORECASE)
-"""Parameters that say what is stored, and not where."""
+"""Matches the names of parameters that hold the value to store, as opposed to its key or path."""
 _QUEUEING = frozenset({"delay", "apply_async", "send_task", "enqueue"})
 
 
 class CallFailed(ConnectionError):
-    """Raised by a call that the explorer makes fail."""
+    """The connection error that the explorer injects into a call to an external system."""
 
 
 class CallTimedOut(CallFailed, TimeoutError):
-    """Raised by a call that has happened, and whose answer the explorer drops."""
+    """The timeout that the explorer injects after an external call has taken effect, to simulate a lost response."""
 
 
 class Effect(enum.Enum):
-    """What remains of a call that is repeated without an idempotency key."""
+    """How the explorer counts an external call that is repeated without an idempotency key."""
 
     EACH = "each one counts"
     LAST = "the last one for its target counts"
@@ -67,7 +67,7 @@ class Effect(enum.Enum):
 
 
 class Role(enum.Enum):
-    """What a call does, if that must wait for the commit."""
+    """The kind of an external call that must not happen before the transaction commits."""
 
     TASK = "task"
     EVICTION = "eviction"
@@ -76,7 +76,7 @@ class Role(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class OutsideCall:
-    """One call that a handler has made."""
+    """A recorded call from a handler to an external system."""
 
     name: str
     """Name of port and method, such as ``gateway.charge``."""
@@ -97,17 +97,18 @@ class OutsideCall:
     delay_s: float | None = field(default=None, compare=False)
     """Seconds until that task is due. None if the call has queued none."""
     obstacle: str = field(default="", compare=False)
-    """Why its queue would do more than ``task``, or less."""
+    """Why the real task queue would behave differently from simply running ``task``. Empty if it would not."""
 
 
 class Watcher(Protocol):
-    """Records the calls of stand-ins, and decides whether they fail."""
+    """Records the calls that handlers make to stand-ins, and decides which of those calls fail."""
 
     def is_handling(self) -> bool:
         """Returns whether a handler runs now. Calls by the test itself are not recorded."""
 
     def call(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None] = ...) -> Any:
-        """Makes the call with ``do``. ``held`` returns the data of the port, for comparison."""
+        """Records ``call`` and performs it by running ``do``. ``held`` returns the stand-in's serialised data, for
+        comparison."""
 
     def call_async(
         self, call: OutsideCall, do: Callable[[], Awaitable[Any]], held: Callable[[], bytes | None]
@@ -115,7 +116,7 @@ class Watcher(Protocol):
 
 
 class _Watching:
-    """Holds the watcher of this process, so that stand-ins find it from any module and thread.
+    """Holds the process's active call recorder, so that stand-ins can find it from any module and thread.
 
     There is at most one, since the explorer's ``clock.installed`` allows only one exploration at a time.
     """
@@ -133,7 +134,7 @@ def make_call(call: OutsideCall, do: Callable[[], Any] = lambda: None) -> Any:
 
 
 class RecordedPort:
-    """A port whose calls are recorded, made by ``recorded``."""
+    """A proxy, created by ``recorded``, that records the calls to a test's stand-in for an external system."""
 
     def __init__(self, port: Any, name: str, key: str | None, reads: frozenset[str]) -> None:
         self._port = port
@@ -177,11 +178,11 @@ class RecordedPort:
             watcher = WATCHING.now
             if watcher is None or not watcher.is_handling():
                 return method(*arguments, **options)
-            made = self._describe(label, name, method, arguments, options)
-            held = self._shown if made.doubtful or made.target else lambda: None
+            outside_call = self._describe(label, name, method, arguments, options)
+            held = self._serialise_state if outside_call.doubtful or outside_call.target else lambda: None
             if inspect.iscoroutinefunction(method):
-                return watcher.call_async(made, lambda: method(*arguments, **options), held)
-            return watcher.call(made, lambda: method(*arguments, **options), held)
+                return watcher.call_async(outside_call, lambda: method(*arguments, **options), held)
+            return watcher.call(outside_call, lambda: method(*arguments, **options), held)
 
         return call
 
@@ -189,21 +190,21 @@ class RecordedPort:
         self, label: str, called: str, method: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]
     ) -> OutsideCall:
         try:
-            given = dict(inspect.signature(method).bind(*arguments, **options).arguments)
+            bound = dict(inspect.signature(method).bind(*arguments, **options).arguments)
         except (TypeError, ValueError):  # wrong arguments: the port itself raises the error
-            given = {str(n): value for n, value in enumerate(arguments)} | options
+            bound = {str(n): value for n, value in enumerate(arguments)} | options
         names = (self._key,) if self._key else KEY_NAMES
-        carried = next((name for name in names if given.get(name) is not None), None)
-        shown = tuple((name, repr(value)) for name, value in given.items())
-        doubtful = not self._key and carried == KEY_NAMES[-1]
+        key_parameter = next((name for name in names if bound.get(name) is not None), None)
+        shown = tuple((name, repr(value)) for name, value in bound.items())
+        doubtful = not self._key and key_parameter == KEY_NAMES[-1]
         verb, *noun = re.split("_|(?<=[a-z])(?=[A-Z])", called or self._name)
-        effect, role = _nature(verb.lower(), self._name, called or self._name)
+        effect, role = _classify_method(verb.lower(), self._name, called or self._name)
         place = shown if role is not None else _place(shown)
         target = f"{self._name} {verb if verb == 'expire' else ''}{noun} {[value for _, value in place]}"
-        has_target = effect is not Effect.EACH and bool(shown) and (carried is None or doubtful)
+        has_target = effect is not Effect.EACH and bool(shown) and (key_parameter is None or doubtful)
         return OutsideCall(
             label,
-            str(given[carried]) if carried else None,
+            str(bound[key_parameter]) if key_parameter else None,
             shown,
             called in self._reads,
             doubtful,
@@ -212,7 +213,7 @@ class RecordedPort:
             role,
         )
 
-    def _shown(self) -> bytes | None:
+    def _serialise_state(self) -> bytes | None:
         """Returns the data of the port as bytes, for comparison. None if it cannot be serialised."""
         into = io.BytesIO()
         pickler = pickle.Pickler(into)
@@ -230,12 +231,15 @@ class RecordedPort:
         return copy.deepcopy(self.held())
 
     def put(self, state: Any) -> None:
-        """Restores the port's data, before a new run."""
+        """Restores the port's data from a copy made by ``state``, before a new run."""
         held = self.held()
         fresh = copy.deepcopy(state)
         if held is not None:
             held.clear()
-            held.extend(fresh) if isinstance(held, list) else held.update(fresh)
+            if isinstance(held, list):
+                held.extend(fresh)
+            else:
+                held.update(fresh)
 
     def held(self) -> Any:
         """Returns the container with the port's data."""
@@ -249,8 +253,8 @@ def _place(arguments: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...
     return arguments[: max(first_value, 1)]
 
 
-def _nature(verb: str, port: str, method: str) -> tuple[Effect, Role | None]:
-    """Tells from the verb with which a method's name begins whether it is idempotent, and whether it must wait for the
+def _classify_method(verb: str, port: str, method: str) -> tuple[Effect, Role | None]:
+    """Guesses from the first word of a method's name whether the method is idempotent, and whether it must wait for the
     commit."""
     if verb in _DELETING:
         return Effect.LAST, Role.EVICTION if verb in _EVICTING or re.search("cache|redis", port + method) else Role.DELETION
@@ -273,6 +277,6 @@ def recorded(port: P, *, name: str | None = None, key: str | None = None, reads:
     """
     called = name or (getattr(port, "__name__", None) or type(port).__name__).lower()
     wanted = frozenset(reads)
-    if missing := sorted(one for one in wanted if not callable(getattr(port, one, None))):
+    if missing := sorted(method_name for method_name in wanted if not callable(getattr(port, method_name, None))):
         raise ConfigError(f"recorded({called}): reads= names {missing[0]!r}, which is no method of it")
     return cast(P, RecordedPort(port, called, key, wanted))

@@ -46,8 +46,10 @@ _NOTHING: Any = object()
 
 
 class _Recorder:
-    """Does the work behind the context of one run in a unit test. ``planned`` is None for a handler without
-    ``effects=True``."""
+    """Implements a handler context's methods in a unit test, by recording events, replies, timers and effects in memory.
+
+    ``planned`` maps effect names to the results that the test supplies. It is None for a handler without ``effects=True``.
+    """
 
     is_async = False
 
@@ -97,9 +99,9 @@ class _Recorder:
 
     def _check_next_event(self, event: object, arguments: dict[str, Any]) -> EventId:
         id = derived_id(self._message.source, self._message.id, CONSUMER, self._id_count)
-        made = outbox_row(event, source=SOURCE, default_topic=TOPIC, derived_id=id, **arguments)
+        row = outbox_row(event, source=SOURCE, default_topic=TOPIC, derived_id=id, **arguments)
         self._id_count += 1
-        return made.id
+        return row.id
 
     def set_timer(self, call: TimerCall, source: str | None = None) -> Any:
         self._require_transaction("timers")
@@ -241,7 +243,7 @@ class _AsyncRecorder(_Recorder):
 
 
 class _BatchRecorder(_Recorder):
-    """Records for which message each event is emitted."""
+    """Implements a batch handler's context in a unit test, deriving each emitted event's id from the message that caused it."""
 
     def __init__(self, db: Any, events: Sequence[object], messages: Sequence[Message]) -> None:
         super().__init__(db, _MESSAGE, None)
@@ -252,9 +254,9 @@ class _BatchRecorder(_Recorder):
         place, ordinal = self._causes.look_up(arguments.pop("cause"))
         message = self._messages[place]
         id = derived_id(message.source, message.id, CONSUMER, ordinal)
-        made = outbox_row(event, source=SOURCE, default_topic=TOPIC, derived_id=id, **arguments)
+        row = outbox_row(event, source=SOURCE, default_topic=TOPIC, derived_id=id, **arguments)
         self._causes.count(place)
-        return made.id
+        return row.id
 
 
 class _AsyncBatchRecorder(_BatchRecorder):

@@ -1,4 +1,4 @@
-"""The timers of a unit test's context, which are in memory and have a clock of their own."""
+"""In-memory timers with their own virtual clock, for the handler contexts of unit tests."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ _NEVER = (math.inf, math.inf)
 
 
 class UnitTimers:
-    """``waiting`` has the events by name. One that the test has put there itself is never due until it is set."""
+    """In-memory timers for a unit test's handler context. ``waiting`` maps timer names to their events. An entry that the test
+    adds there directly never becomes due unless the handler sets that timer."""
 
     def __init__(self) -> None:
         self.waiting: dict[str, object] = {}
         self._times: dict[str, tuple[float, float]] = {}
-        """The due time and the limit, in the order in which they were last set."""
+        """Each timer's due time and latest allowed time, in the order in which the timers were last set."""
         self._began_s = time.time()
         self._passed = timedelta(0)
 
@@ -52,7 +53,7 @@ class UnitTimers:
 
 
 class RecordsTimers:
-    """What each recording context has for timers."""
+    """A mixin that lets tests inspect and fire the timers of a recording context."""
 
     _unit_timers: UnitTimers
 

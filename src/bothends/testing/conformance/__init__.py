@@ -1,4 +1,4 @@
-"""Conformance suites: one for stores and one for brokers, for the adapters of this package and for those of others."""
+"""Conformance test suites for store and broker adapters, both built-in and third-party."""
 
 import pytest
 

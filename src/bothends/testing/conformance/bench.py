@@ -1,4 +1,4 @@
-"""Gives the suites for stores their connections, and workers and relays that do one step at a time."""
+"""Fixtures for the store conformance suites: database connections, and workers and relays that a test drives step by step."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ T = TypeVar("T")
 Test = TypeVar("Test", bound=Callable[..., None])
 
 LEASE_S = 600.0
-"""No test takes so long. A lease ends when the test moves the clock."""
+"""A lease duration longer than any test, so a lease only expires when the test advances the clock."""
 RELAY_LEASE_S = 1_000.0
 KEY = OrderingKey("orders", True, b"17")
 OTHER = OrderingKey("orders", True, b"18")
@@ -80,8 +80,8 @@ _EMPTIED = (
 
 
 def concerns(**capabilities: bool) -> Callable[[Test], Test]:
-    """Marks a test that concerns only stores with these capabilities. The suites of other stores leave it out, and so do
-    suites that name no dialect."""
+    """Marks a conformance test as applying only to stores whose dialect has these capabilities. Suites for other stores omit
+    the test, and so do suites that declare no dialect."""
 
     def mark(test: Test) -> Test:
         test.capabilities = capabilities  # type: ignore[attr-defined]
@@ -91,16 +91,16 @@ def concerns(**capabilities: bool) -> Callable[[Test], Test]:
 
 
 def added(derived_id: str | None = None, key: str | None = "17", body: object = b"x", **more: Any) -> OutboxRow:
-    """Makes an event in the form that ``outbox.add`` passes to the store. Its id is derived, as for a handler's event;
-    ``id=`` sets one, as an application does."""
+    """Builds an outbox row as ``outbox.add`` passes it to the store. ``derived_id`` is an id like that of a handler's event;
+    pass ``id=`` for an id that the application chose."""
     arguments: dict[str, Any] = {"source": "shop", "default_topic": "orders", "type": "t", "key": key}
     return outbox_row(body, derived_id=derived_id, **(arguments | more))
 
 
 @contextmanager
 def waiting(work: Work, action: Callable[[], T]) -> Iterator[Future[T]]:
-    """Runs ``action``, which uses ``work``, in a thread, and asserts that it waits until the block has ended. Then its result
-    is available."""
+    """Runs ``action`` in a thread, and asserts that it is blocked in the database when the block starts. Yields a future that
+    has the result after the block. On an error, the statement running on ``work`` is cancelled."""
     with ThreadPoolExecutor(1) as pool:
         future = pool.submit(action)
         try:
@@ -118,7 +118,7 @@ def hash_of(body: bytes) -> bytes:
 
 
 def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **more: Any) -> StoredMessage:
-    """Makes one message as a worker receives it."""
+    """Builds a ``StoredMessage`` with test defaults, as a worker would receive it."""
     values: dict[str, Any] = {
         "queue": queue,
         "source": "shop",
@@ -137,7 +137,7 @@ def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **
 
 
 class Work:
-    """One connection, with methods that run step functions on it."""
+    """A store connection for conformance tests, with methods that run step functions and SQL on it."""
 
     def __init__(self, store: Store, factory: type[Any] | None = None) -> None:
         self.store = store
@@ -172,7 +172,7 @@ class Work:
 
 
 class ManualRelay(Work):
-    """A registered relay that reads and settles a page only when the test calls it."""
+    """A registered relay that fetches a page of outbox rows, or records it as published, only when the test tells it to."""
 
     def __init__(self, store: Store, *, lanes: int = LANES, former: int | None = None) -> None:
         super().__init__(store, store.relay.connection_factory)
@@ -190,14 +190,14 @@ class ManualRelay(Work):
             self.take(lanes)
 
     def take(self, lanes: int = LANES) -> list[int]:
-        """Takes free lanes, and continues where their last relay stopped."""
+        """Acquires up to ``lanes`` free lanes and resumes from their stored cursors. Returns the acquired lanes."""
         taken: list[int] = self.do(self.steps.leases.take(self.me, lanes))
         self.lanes |= mask_of(taken)
         self.restart()
         return taken
 
     def restart(self) -> None:
-        """Forgets all state that is not stored."""
+        """Simulates a relay restart: drops the current page and reloads the cursors from the database."""
         self.page = Page([], [], False)
         cursors = self.do(self.steps.leases.cursors(self.lanes))
         self.streams = merge(Stream(1 << lane, *cursors[lane]) for lane in lanes_of(self.lanes))
@@ -208,15 +208,15 @@ class ManualRelay(Work):
     def survey(self) -> Survey | None:
         """Renews the lease as a running relay does."""
         renewal = {"state": "ok", "detail": "", "wants": "poll", "source": "poll", "reason": ""}
-        found: Survey | None = self.do(self.steps.leases.renew_and_survey(self.me, lease_s=RELAY_LEASE_S, **renewal))
-        return found
+        survey: Survey | None = self.do(self.steps.leases.renew_and_survey(self.me, lease_s=RELAY_LEASE_S, **renewal))
+        return survey
 
     def expects_work(self) -> bool:
         """Returns whether a running relay would look for held and delayed work."""
-        return (found := self.survey()) is not None and found.has_aside
+        return (survey := self.survey()) is not None and survey.has_aside
 
     def expire(self) -> tuple[int, int]:
-        """Ends expired leases. Returns the live relays and the free lanes."""
+        """Removes expired relay leases. Returns the number of live relays and the number of free lanes."""
         live, free = self.do(self.steps.leases.expire())
         return live, free
 
@@ -234,43 +234,46 @@ class ManualRelay(Work):
         return bool(self.do(self.steps.rows.settle(self.me, segments, holds, delays)))
 
     def publish(self, limit: int = _PAGE) -> list[str]:
-        """Reads and settles pages until none is left. Returns the ids in the order in which they came."""
-        found: list[str] = []
+        """Fetches and settles pages until the outbox is drained. Returns the event ids in the order in which they were
+        fetched."""
+        event_ids: list[str] = []
         while True:
             several_pages = any(stream.target for stream in self.streams)
             page = self.fetch(limit)
             assert self.settle(), "the registration has ended"
-            found += page
+            event_ids += page
             if not page and not self.page.full and not several_pages:
-                return found
+                return event_ids
 
 
-def _quietly(text: str) -> Steps[None]:
+def _execute(text: str) -> Steps[None]:
     yield Sql(text, rows=False)
 
 
 class Bench:
-    """Fixtures and helpers. A subclass must provide the fixture ``store``, which is open and has the tables of bothends.
-    Each test begins without rows."""
+    """Base class of the store conformance suites, with their shared fixtures and helpers.
+
+    A subclass must provide the fixture ``store``, an open store with the bothends tables. Each test starts with empty tables.
+    """
 
     dialect: ClassVar[Dialect | None] = None
-    """The store's dialect. Its capabilities decide which tests concern the store."""
+    """The store's dialect. Its capabilities decide which tests apply to the store."""
     relay_lease: ClassVar[str] = "lease_until"
     """The column of ``relays`` that says when a lease ends."""
 
     _partial: ClassVar[dict[str, Any]] = {}
-    """Tests that concern only some stores."""
+    """The tests, by name, that apply only to stores with certain capabilities."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
-        own = {name: test for name, test in vars(cls).items() if hasattr(test, "capabilities")}
+        conditional_tests = {name: test for name, test in vars(cls).items() if hasattr(test, "capabilities")}
         for base in cls.__bases__:
-            own = getattr(base, "_partial", {}) | own
-        cls._partial = own
+            conditional_tests = getattr(base, "_partial", {}) | conditional_tests
+        cls._partial = conditional_tests
         undeclared = cls.dialect is None and hasattr(cls, "store")
-        if undeclared and own and cls.__name__.startswith("Test"):
+        if undeclared and conditional_tests and cls.__name__.startswith("Test"):
             warn("StoreConformance without dialect")
-        for name, test in own.items():
+        for name, test in conditional_tests.items():
             fits = (
                 not undeclared
                 if cls.dialect is None
@@ -280,19 +283,19 @@ class Bench:
 
     @pytest.fixture(autouse=True)
     def emptied(self, store: Store) -> None:
-        """Removes the rows of the test before."""
+        """Deletes the rows left by the previous test."""
         work = Work(store)
         with work.transaction():
             for name in _EMPTIED:
-                work.do(_quietly(f"delete from {table(store, name)}"))
-            work.do(_quietly(f"update {table(store, 'relay_lanes')} set relay = null"))
-            work.do(_quietly(f"delete from {table(store, 'relays')}"))
-            work.do(_quietly(f"delete from {table(store, 'meta')} where name <> 'schema_version'"))
+                work.do(_execute(f"delete from {table(store, name)}"))
+            work.do(_execute(f"update {table(store, 'relay_lanes')} set relay = null"))
+            work.do(_execute(f"delete from {table(store, 'relays')}"))
+            work.do(_execute(f"delete from {table(store, 'meta')} where name <> 'schema_version'"))
         work.connection.close()
 
     @pytest.fixture
     def relays(self, store: Store) -> Iterator[Callable[..., ManualRelay]]:
-        """Returns a function that makes relays. Their connections are closed at the end."""
+        """Returns a factory of ``ManualRelay`` objects. Their connections are closed after the test."""
         made: list[ManualRelay] = []
 
         def make(**options: Any) -> ManualRelay:
@@ -305,7 +308,7 @@ class Bench:
 
     @pytest.fixture
     def workers(self, store: Store) -> Iterator[Callable[[], Work]]:
-        """Returns a function that makes connections. All are closed at the end."""
+        """Returns a factory of store connections, which are closed after the test."""
         made: list[Work] = []
 
         def make() -> Work:
@@ -325,7 +328,7 @@ class Bench:
         return int(self.register(work).id)
 
     def registering(self, work: Work) -> Steps[RegisteredConsumer]:
-        """Registers the consumer, as each start of a worker does."""
+        """Returns the steps that register the test consumer, as a worker does at each start."""
         return work.store.inbox.register(
             name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"]
         )
@@ -338,7 +341,7 @@ class Bench:
         work.transact(work.store.outbox.add(rows))
 
     def patiently(self, work: Work, *rows: OutboxRow) -> None:
-        """Adds events as ``add`` does, and tries again while another transaction blocks it."""
+        """Adds events and commits, retrying while another transaction blocks the write."""
 
         def tried() -> bool:
             try:
@@ -363,14 +366,14 @@ class Bench:
             work.do(work.store.inbox.check_commit(None, admitted.transaction, last=True))
 
     def process(self, work: Work, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000) -> set[tuple[str, str]]:
-        """Runs a whole handler transaction without a handler."""
+        """Admits the named messages and commits, as a worker would with an empty handler. Returns the ids that were new."""
         with self.admitting(work, consumer, *names, lock_timeout_ms=lock_timeout_ms) as fresh:
             return fresh
 
     def park(self, work: Work, consumer: int, *messages: StoredMessage, delay_s: float = 0.0, state: str = "retrying") -> None:
-        """Admits and parks messages. Keys that do not wait yet begin to wait."""
-        queues = dict.fromkeys(one.queue for one in messages)
-        with self.admitting(work, consumer, *(one.id for one in messages)):
+        """Admits and parks messages, and blocks their ordering keys unless they are already blocked."""
+        queues = dict.fromkeys(message.queue for message in messages)
+        with self.admitting(work, consumer, *(message.id for message in messages)):
             work.do(work.store.inbox.park(consumer, messages, [BlockedKey(queue, state, delay_s) for queue in queues]))
 
     def state(self, work: Work, consumer: int, id: str) -> str | None:

@@ -42,7 +42,7 @@ class BrokerConformance(GroupConformance):
         broker.delete_topic(name)
 
     def test_it_answers_and_has_an_identity(self, broker: Broker) -> None:
-        """Fails: a relay takes another broker for its own, or does not notice that the broker is away."""
+        """Fails: a relay mistakes another broker for its own, or does not notice that the broker is unreachable."""
         broker.ping(WITHIN_S)
         assert broker.cluster_id()
         assert broker.cluster_id() == broker.cluster_id()
@@ -84,7 +84,7 @@ class BrokerConformance(GroupConformance):
             by_key[record.key].append(int(record.value or b""))
             places[record.key].add(record.origin.partition)
         assert by_key == {b"k%d" % k: [n for n in range(30 * 37) if n % 11 == k] for k in range(11)}
-        assert all(len(found) == 1 for found in places.values()), "a key stays in one partition"
+        assert all(len(partitions) == 1 for partitions in places.values()), "a key stays in one partition"
 
     def test_bytes_are_exact(self, broker: Broker, make_topic: MakeTopic) -> None:
         """Fails: keys, bodies or headers arrive changed."""
@@ -99,10 +99,10 @@ class BrokerConformance(GroupConformance):
             ("all", bytes(range(256))),
         ]
         publish(broker, [Outgoing(topic, b"\x83", body, headers) for body in bodies])
-        found = log_of(broker, topic)
-        assert values(found) == bodies
-        assert [record.key for record in found] == [b"\x83"] * len(bodies)
-        for record in found:
+        records = log_of(broker, topic)
+        assert values(records) == bodies
+        assert [record.key for record in records] == [b"\x83"] * len(bodies)
+        for record in records:
             assert in_order(broker, record.headers) == in_order(broker, headers)
 
     def test_repeated_headers_keep_their_order(self, broker: Broker, make_topic: MakeTopic) -> None:
@@ -158,7 +158,7 @@ class BrokerConformance(GroupConformance):
         assert values(log_of(broker, topic)) == [b"0", b"1", b"2", *confirmed]
 
     def test_a_missing_topic_is_the_topics_fault(self, broker: Broker) -> None:
-        """Fails: a missing topic makes events dead, or stops all other topics."""
+        """Fails: a missing topic turns events into dead letters, or stops all other topics."""
         publisher = broker.publisher("conformance")
         publisher.send(0, numbered("conformance-no-such-topic", 0, 3))
         failures = reports_of(publisher, 1)[0]
@@ -169,7 +169,7 @@ class BrokerConformance(GroupConformance):
         assert broker.topic("conformance-no-such-topic").state == "missing"
 
     def test_after_abandon_a_publisher_takes_nothing(self, broker: Broker, make_topic: MakeTopic) -> None:
-        """Fails: a relay that has given a publisher up goes on publishing with it, out of order."""
+        """Fails: a relay keeps publishing, out of order, through a publisher that it has abandoned."""
         topic = make_topic(1)
         publisher = broker.publisher("conformance")
         publisher.send(0, numbered(topic, 0, 10))
@@ -183,7 +183,7 @@ class BrokerConformance(GroupConformance):
         assert len(log_of(broker, topic)) <= 10
 
     def test_close_waits_for_what_is_queued(self, broker: Broker, make_topic: MakeTopic) -> None:
-        """Fails: a relay that ends publishes its last events again."""
+        """Fails: the last events that a relay sent before it shut down are published a second time."""
         topic = make_topic(2)
         publisher = broker.publisher("conformance")
         for batch in range(5):

@@ -24,18 +24,18 @@ def _die(work: Work, consumer: int, cause: str, *ids: str, **more: Any) -> Steps
 
 
 def _counts(work: Work) -> dict[str, tuple[int, int]]:
-    """Returns how many dead letters of each cause are open, and how many have died in a day."""
-    return {one["fingerprint"]: (one["count"], sum(one["trend"])) for one in work.do(causes.causes(work.store.admin))}
+    """Returns, for each cause, the number of open dead letters and the number created in the last day."""
+    return {cause["fingerprint"]: (cause["count"], sum(cause["trend"])) for cause in work.do(causes.causes(work.store.admin))}
 
 
 class CauseConformance(Bench):
     """Tests of ``dead_counts``, ``dead_holds`` and the tables of redrive jobs."""
 
     def test_counts_follow_every_change_of_a_dead_letter(self, work: Work, consumer: int) -> None:
-        """Fails: the dashboard, metrics and alerts tell of dead letters that are gone, or miss some."""
+        """Fails: the dashboard, metrics and alerts report dead letters that are gone, or miss some."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1", "m2", "m3", "m4"))
-        first, second, third, _ = (one.id for one in work.do(dead_letters.letters(admin, Filter())))
+        first, second, third, _ = (letter.id for letter in work.do(dead_letters.letters(admin, Filter())))
         work.transact(edit(admin, first, b"[]", ACTOR))
         assert _counts(work) == {"a": (4, 4)}
         work.transact(redrive.redrive(admin, first, ACTOR))
@@ -51,32 +51,34 @@ class CauseConformance(Bench):
     @concerns(many_writers=True)
     def test_workers_do_not_wait_for_each_others_counts(self, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: when many messages fail, workers wait for each other's handlers, or deadlock."""
-        one = workers()
-        other = workers()
-        one.transact(_die(one, consumer, "a", "m"))
-        with one.transaction(), other.transaction():
-            for n, (work, cause) in enumerate([(one, "a"), (other, "b"), (one, "b"), (other, "a")]):
+        first = workers()
+        second = workers()
+        first.transact(_die(first, consumer, "a", "m"))
+        with first.transaction(), second.transaction():
+            for n, (work, cause) in enumerate([(first, "a"), (second, "b"), (first, "b"), (second, "a")]):
                 work.do(work.store.admin.give_way(5.0, 60.0))
                 work.do(_die(work, consumer, cause, f"m{n}"))
-        assert _counts(one) == {"a": (3, 3), "b": (2, 2)}
-        one.transact(_die(one, consumer, "a", "last"))
-        assert one.rows(f"select letters from {table(one.store, 'dead_counts')} where hour = 0 and fingerprint = 'a'") == [(4,)]
+        assert _counts(first) == {"a": (3, 3), "b": (2, 2)}
+        first.transact(_die(first, consumer, "a", "last"))
+        assert first.rows(f"select letters from {table(first.store, 'dead_counts')} where hour = 0 and fingerprint = 'a'") == [
+            (4,)
+        ]
 
     @concerns(many_writers=True)
     def test_a_transaction_gives_way(self, workers: Callable[[], Work]) -> None:
         """Fails: a redrive job that waits for one handler keeps the keys of its whole batch locked."""
-        one = workers()
-        other = workers()
-        with one.transaction():
-            one.do(one.store.admin.lock("taken"))
-            other.connection.begin()
-            other.do(other.store.admin.give_way(0.01, 60.0))
+        first = workers()
+        second = workers()
+        with first.transaction():
+            first.do(first.store.admin.lock("taken"))
+            second.connection.begin()
+            second.do(second.store.admin.give_way(0.01, 60.0))
             with pytest.raises(Exception) as caught:
-                other.do(other.store.admin.lock("taken"))
+                second.do(second.store.admin.lock("taken"))
         assert fault_of(caught.value) is StoreFault.CONTENTION
 
     def test_a_cause_is_put_on_hold(self, work: Work, consumer: int) -> None:
-        """Fails: a known cause goes on raising alerts, or stays quiet after its release."""
+        """Fails: a dead-letter cause keeps raising alerts while it is on hold, or stays silent after the hold is released."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1"))
         work.transact(causes.hold(admin, NAME, "a", causes.until_of("1d"), ACTOR))
@@ -85,7 +87,8 @@ class CauseConformance(Bench):
         assert work.do(causes.of_consumer(admin, consumer))["dead_on_hold"] == 0
 
     def test_a_job_redrives_what_was_seen_once(self, work: Work, consumer: int) -> None:
-        """Fails: a second press of the button starts a second job, or a job takes dead letters that came later."""
+        """Fails: pressing the redrive button twice starts two jobs, or a job includes dead letters newer than those the
+        operator saw."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1", "m2"))
         wanted = Filter(seen=work.do(dead_letters.seen_now(admin)))
@@ -93,6 +96,6 @@ class CauseConformance(Bench):
         (number,) = {work.transact(redrive_jobs.start(admin, wanted, ACTOR)) for _ in range(2)}
         assert work.do(redrive_jobs.due(admin)) == [number]
         assert work.transact(redrive_jobs.take_over(admin, number))
-        found = redrive_jobs.advance(work.connection, admin, number)
-        assert (found["total"], found["waiting"], found["consumers"]) == (2, 2, [NAME])
-        assert [one.id for one in work.do(work.store.inbox.heads(consumer, KEY, 10))] == ["m1", "m2"]
+        progress = redrive_jobs.advance(work.connection, admin, number)
+        assert (progress["total"], progress["waiting"], progress["consumers"]) == (2, 2, [NAME])
+        assert [head.id for head in work.do(work.store.inbox.heads(consumer, KEY, 10))] == ["m1", "m2"]

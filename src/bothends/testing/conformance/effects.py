@@ -16,7 +16,7 @@ CHARGE = EffectKey(1, "shop", "m1", "charge")
 
 
 class EffectConformance(Bench):
-    """Tests of the records of outside calls, which no rollback can undo."""
+    """Tests the table in which ``ctx.once`` records calls to external systems, which no rollback can undo."""
 
     def start(self, work: Work, effect: EffectKey = CHARGE, worker: str = "w1", lease_s: float = LEASE_S) -> int | None:
         return work.do(work.store.effects.start(effect, key="k1", worker=worker, lease_s=lease_s))
@@ -58,8 +58,8 @@ class EffectConformance(Bench):
         other = workers()
         self.start(work, worker="dead")
         claims = [
-            one.do(one.store.effects.claim(CHARGE, worker=name, lease_s=LEASE_S, runs=1))
-            for one, name in ((work, "w1"), (other, "w2"))
+            worker.do(worker.store.effects.claim(CHARGE, worker=name, lease_s=LEASE_S, runs=1))
+            for worker, name in ((work, "w1"), (other, "w2"))
         ]
         assert claims == [2, None]
         row = self.read(other)
@@ -73,12 +73,12 @@ class EffectConformance(Bench):
         self.start(work, lease_s=0.01)
         until(lambda: (row := self.read(other)) is not None and not row.leased, "the lease is over")
         work.do(work.store.effects.renew(CHARGE, worker="w1", lease_s=LEASE_S))
-        found = self.read(other)
-        assert found is not None
-        assert found.leased
-        own = self.read(work, "w1")
-        assert own is not None
-        assert not own.leased, "a worker does not wait for itself"
+        seen_by_other = self.read(other)
+        assert seen_by_other is not None
+        assert seen_by_other.leased
+        seen_by_owner = self.read(work, "w1")
+        assert seen_by_owner is not None
+        assert not seen_by_owner.leased, "a worker does not wait for itself"
 
     def test_a_lease_that_ends_later_than_it_could_is_over(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: after a clock was set back, a call waits for hours."""
@@ -95,7 +95,8 @@ class EffectConformance(Bench):
         assert self.read(work) == EffectRow(state, "k1", None, "no answer", 1, False)
 
     def test_a_late_failure_does_not_touch_a_later_run(self, work: Work, workers: Callable[[], Work]) -> None:
-        """Fails: a worker that was taken for dead wakes up, and its timeout makes a call unknown that has succeeded since."""
+        """Fails: a worker that was presumed dead wakes up, and its timeout marks a call as unknown although the call has since
+        succeeded."""
         successor = workers()
         self.start(work)
         assert successor.do(successor.store.effects.claim(CHARGE, worker="w2", lease_s=LEASE_S, runs=1)) == 2

@@ -16,7 +16,7 @@ __all__ = ["GroupConformance"]
 
 
 class GroupConformance(LogSuite):
-    """Tests of sharing, positions, pauses, and the place where a new group begins."""
+    """Tests a broker's consumer groups: sharing partitions, committed positions, pausing, and where a new group starts."""
 
     # Groups
 
@@ -51,10 +51,9 @@ class GroupConformance(LogSuite):
     def test_a_partition_is_given_up_before_another_member_has_it(
         self, broker: Broker, make_topic: MakeTopic, group: str
     ) -> None:
-        """Fails: a worker that joins makes others lose finished work, or a late acknowledgement moves the new owner's
-        position.
+        """Fails: a worker that joins makes others lose finished work, or a late acknowledgement moves the new owner's position.
 
-        Finished messages must count, unfinished ones must come again, and each member must be told.
+        Finished messages must be committed, unfinished ones must be redelivered, and each member must be notified.
         """
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 40, keys=20))
@@ -163,7 +162,7 @@ class GroupConformance(LogSuite):
         slow.close()
 
     def test_rewind_delivers_again(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
-        """Fails: a message that was put off never comes again."""
+        """Fails: a message that the worker postponed is never redelivered."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 20))
         reader = Reader(broker, group, topic)
@@ -274,7 +273,7 @@ class GroupConformance(LogSuite):
             assert broker.starts([topic], StartAt(at)) == {Partition(topic, 0): offset}  # type: ignore[arg-type]
 
     def test_a_group_that_is_forgotten_begins_anew(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
-        """Fails: a consumer that was forgotten goes on in the middle."""
+        """Fails: a consumer that was removed and created again resumes from its old position."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
         reader = Reader(broker, group, topic)
@@ -316,7 +315,7 @@ class GroupConformance(LogSuite):
         assert broker.lag(group, ["conformance-no-such-topic"]) == []
 
     def test_a_lost_position_is_reported_with_its_range(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
-        """Fails: events that the broker removed before they were read are skipped, and no one is told."""
+        """Fails: events that the broker removed before they were read are skipped without any report."""
         if not broker.features.trim:
             return
         topic = make_topic(1)
@@ -327,17 +326,17 @@ class GroupConformance(LogSuite):
         reader.close()
         self.trim(broker, topic, 6)
         again = Reader(broker, group, topic)
-        found: list[PositionLost] = []
+        errors: list[PositionLost] = []
 
         def lost() -> bool:
             try:
                 again.poll()
             except PositionLost as error:
-                found.append(error)
-            return bool(found)
+                errors.append(error)
+            return bool(errors)
 
         until(lost, "the loss is reported")
-        error = found[0]
+        error = errors[0]
         assert (error.topic, error.partition, error.position, error.low, error.high) == (topic, 0, 2, 6, 10)
         assert "2 to 5" in str(error)
         assert again.records == [], "nothing goes on in silence"
@@ -359,8 +358,8 @@ class GroupConformance(LogSuite):
     def test_a_topic_made_anew_is_read_from_its_start_by_a_running_member(
         self, broker: Broker, make_topic: MakeTopic, group: str
     ) -> None:
-        """Fails: a running worker skips the first events of a topic that was deleted and made anew. The new one has more
-        records than the old one had, so nothing but its id tells the two apart."""
+        """Fails: a running worker skips the first events of a topic that was deleted and recreated. The new topic has more
+        records than the old one had, so only the topic id distinguishes them."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
         reader = Reader(broker, group, topic, start=StartAt("latest"))
@@ -386,7 +385,7 @@ class GroupConformance(LogSuite):
     def test_a_topic_made_anew_is_read_from_its_start_after_a_restart(
         self, broker: Broker, make_topic: MakeTopic, group: str
     ) -> None:
-        """Fails: the first events of a topic that was deleted and made anew are skipped."""
+        """Fails: the first events of a topic that was deleted and recreated are skipped."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
         reader = Reader(broker, group, topic)

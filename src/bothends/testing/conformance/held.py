@@ -26,7 +26,8 @@ class HeldConformance(Bench):
     """Tests of events that the broker refused, events behind them, events of unavailable topics, and delayed events."""
 
     def held(self, work: Work, relay: ManualRelay, *events: tuple[str, str | None, str]) -> dict[str, int]:
-        """Adds events (id, key, state), and holds them in these states. Returns the number of each."""
+        """Adds events, given as (id, key, state), and has the relay hold each in its state. Returns their sequence numbers by
+        id."""
         self.add(work, *(added(id, key) for id, key, _ in events))
         assert relay.fetch() == [id for id, _, _ in events]
         seqs = {id: row[SEQ] for (id, _, _), row in zip(events, relay.page.rows, strict=True)}
@@ -34,7 +35,7 @@ class HeldConformance(Bench):
         return seqs
 
     def due(self, relay: ManualRelay, *away: str) -> list[str]:
-        """Returns the ids of the events that may be tried now."""
+        """Returns the ids of the held events that the relay may try to publish now, leaving out the topics in ``away``."""
         return sorted(bytes(row[3]).decode() for row in relay.do(relay.steps.held.due(relay.lanes, away, 100)))
 
     def test_changes_to_other_tables_are_fenced_too(self, work: Work, relays: Relays) -> None:
@@ -67,11 +68,11 @@ class HeldConformance(Bench):
         relay = relays()
         self.held(work, relay, ("a", "17", "retrying"), ("b", "18", "passed"), ("c", "19", "dead"), ("d", "20", "unavailable"))
         keys = [(lane(key), "orders", key) for key in (b"17", b"18", b"19", b"20", b"21")]
-        found = relay.do(relay.steps.held.blocked([*keys, (lane(b"17"), "other", b"17")]))
-        assert {(topic, bytes(key)) for topic, key in found} == {("orders", b"17"), ("orders", b"19"), ("orders", b"20")}
+        blocked = relay.do(relay.steps.held.blocked([*keys, (lane(b"17"), "other", b"17")]))
+        assert {(topic, bytes(key)) for topic, key in blocked} == {("orders", b"17"), ("orders", b"19"), ("orders", b"20")}
 
     def test_a_key_goes_on_in_order(self, work: Work, relays: Relays) -> None:
-        """Fails: events of a key that was held are published out of order, or never. Only the first has its turn."""
+        """Fails: held events of a key are published out of order, or never. Only the first event of a key may be due."""
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "retrying"), ("b", "17", "behind"), ("c", "17", "behind"))
         steps = relay.steps.held
@@ -83,7 +84,7 @@ class HeldConformance(Bench):
         assert self.due(relay) == []
 
     def test_events_without_a_key_wait_for_no_other(self, work: Work, relays: Relays) -> None:
-        """Fails: one refused event without a key holds up all others without one."""
+        """Fails: one refused event without a key blocks all other events without a key."""
         relay = relays()
         self.held(work, relay, ("a", None, "retrying"), ("b", None, "retrying"))
         assert self.due(relay) == ["a", "b"]
@@ -103,8 +104,8 @@ class HeldConformance(Bench):
 
     @pytest.mark.parametrize("passed", [False, True])
     def test_a_dead_event_holds_its_key_or_not(self, work: Work, relays: Relays, passed: bool) -> None:
-        """Fails: with ``then="hold"`` a key goes on without an event that an operator has to look at, or with ``then="pass"``
-        it stops."""
+        """Fails: with ``then="hold"``, later events of a key overtake a dead event that an operator has to look at, or with
+        ``then="pass"`` they are blocked by it."""
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "retrying"), ("b", "17", "behind"))
         assert relay.do(
@@ -153,7 +154,7 @@ class HeldConformance(Bench):
     @pytest.mark.parametrize("seed", range(3))
     def test_whatever_happens_the_first_of_each_key_has_its_turn(self, work: Work, relays: Relays, seed: int) -> None:
         """Fails: after some sequence of refusals and releases, a key waits for ever, or two of its events are tried at once.
-        The store itself must keep whose turn it is, after every change."""
+        After every change, the store itself must track which event of each key is next."""
         chance = random.Random(seed)
         relay = relays()
         steps = relay.steps.held
@@ -225,7 +226,7 @@ class HeldConformance(Bench):
         assert relay.do(steps.work(relay.lanes)) == HeldWork(0, None, False)
 
     def test_a_delayed_event_of_a_held_key_gets_behind_it(self, work: Work, relays: Relays) -> None:
-        """Fails: a delayed event overtakes one of its key that the broker has refused, or vanishes on its way behind it."""
+        """Fails: a delayed event overtakes a refused event of the same key, or is lost when it is queued behind that event."""
         relay = relays()
         self.add(work, added("later", delay=timedelta(hours=1)))
         relay.fetch()

@@ -16,16 +16,16 @@ __all__ = ["HostConformance"]
 
 
 def _news(work: Work, consumer: int) -> News:
-    found = work.do(work.store.hosts.look([consumer, -1])).news
-    assert found.keys() == {consumer}
-    return found[consumer]
+    news = work.do(work.store.hosts.look([consumer, -1])).news
+    assert news.keys() == {consumer}
+    return news[consumer]
 
 
 class HostConformance(Bench):
     """Tests of ``Store.hosts``, ``Store.running`` and ``Store.connection_limit``, whose defaults fit most databases."""
 
     def test_a_look_tells_of_the_next_retry_that_is_not_held(self, work: Work, consumer: int) -> None:
-        """Fails: an idle worker sleeps through a retry, or never rests while a key is held."""
+        """Fails: an idle worker sleeps through a retry, or polls without a pause while a key is held."""
         idle = _news(work, consumer)
         assert (idle.paused, idle.has_parked, idle.due_s) == (False, False, None)
         self.park(work, consumer, message("m1"), state="held")
@@ -35,7 +35,7 @@ class HostConformance(Bench):
         assert LEASE_S < (_news(work, consumer).due_s or 0.0) < 3 * LEASE_S
 
     def test_counts_are_added_in_full_or_left_to_the_caller(self, work: Work, consumer: int) -> None:
-        """Fails: rates are wrong, or nobody learns that a new type of event has come."""
+        """Fails: rates are wrong, or the arrival of a new event type is not recorded."""
         store, numbers = work.store, {"handled": 5, "copies": 1, "redelivered": 2}
         work.do(store.inbox.saw(consumer, "received", ["paid"]))
         work.do(store.inbox.add_hourly_counts(consumer, 7, **numbers))
@@ -48,10 +48,10 @@ class HostConformance(Bench):
         assert rows == [(hour, 5 * times, times, 2 * times) for hour, times in added.items() if times]
 
     def test_a_start_marker_tells_of_its_call_while_it_is_open(self, work: Work, consumer: int) -> None:
-        """Fails: ``bothends running`` lacks names and keys, or shows what has ended."""
+        """Fails: ``bothends running`` lacks message names and keys, or shows runs that have ended."""
         call = Call("orders", "m1", "order.placed", b"\x00\xff", 2)
         marker = work.do(work.store.inbox.mark_start(consumer, "w1", '[["orders", "m1"]]', call=call.encoded()))
-        assert [(one.id, one.call) for one in work.do(work.store.running.begun([consumer]))] == [(marker, call)]
+        assert [(run.id, run.call) for run in work.do(work.store.running.begun([consumer]))] == [(marker, call)]
         work.do(work.store.inbox.unmark_start([marker]))
         assert work.do(work.store.running.begun([consumer])) == []
 
@@ -68,7 +68,7 @@ class HostConformance(Bench):
             assert work.do(running.note([Note("w1", marker, session, call)]))
             [begun] = work.do(running.begun([consumer]))
             assert begun.call in (call, None)
-        work.do(sessions.expire([one for one in work.do(sessions.heartbeats()) if one.session == session]))
+        work.do(sessions.expire([heartbeat for heartbeat in work.do(sessions.heartbeats()) if heartbeat.session == session]))
 
     def test_only_leases_that_are_still_the_same_are_renewed(
         self, work: Work, workers: Callable[[], Work], consumer: int
@@ -91,23 +91,23 @@ class HostConformance(Bench):
             self.forward(work, LEASE_S * 0.6)
         other = workers()
         assert [lease.key for lease in self.lease(other, consumer, "d2")] == [OTHER]
-        work.do(work.store.inbox.withhold(consumer, OTHER, "stuck", lease_s=2 * LEASE_S))  # it is not this worker's
+        work.do(work.store.inbox.withhold(consumer, OTHER, "stuck", lease_s=2 * LEASE_S))  # another worker has leased this key
         self.forward(work, LEASE_S * 1.2)
         assert {lease.key for lease in self.lease(other, consumer, "d2")} == {first.queue, OTHER}
 
     def test_only_the_named_calls_of_the_worker_are_renewed(self, work: Work, consumer: int) -> None:
         """Fails: a slow call is repeated while it runs, or the call of a dead worker is waited for without end."""
         effects = work.store.effects
-        calls = own, unnamed, foreign = [EffectKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)]
+        calls = named, unnamed, foreign = [EffectKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)]
 
         def leased() -> list[EffectKey]:
-            return [one for one in calls if (row := work.do(effects.read(one, worker="w3", lease_s=LEASE_S))) and row.leased]
+            return [call for call in calls if (row := work.do(effects.read(call, worker="w3", lease_s=LEASE_S))) and row.leased]
 
-        for call, worker in ((own, "w1"), (unnamed, "w1"), (foreign, "w2")):
+        for call, worker in ((named, "w1"), (unnamed, "w1"), (foreign, "w2")):
             work.do(effects.start(call, key="k1", worker=worker, lease_s=0.01))
         until(lambda: not leased(), "the leases are over")
-        work.do(work.store.hosts.renew_calls([own, foreign], worker="w1", lease_s=LEASE_S))
-        assert leased() == [own]
+        work.do(work.store.hosts.renew_calls([named, foreign], worker="w1", lease_s=LEASE_S))
+        assert leased() == [named]
 
     def test_the_limit_allows_the_connections_that_are_open(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a worker runs one handler at a time, since it believes that the database allows no more connections."""

@@ -1,4 +1,4 @@
-"""Tests that a message has its effect once. Part of ``StoreConformance``."""
+"""Tests that a store's inbox lets each message take effect only once. Part of ``StoreConformance``."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class InboxConformance(Bench):
     """Tests of consumers, admission, start markers and the check before COMMIT."""
 
     def test_a_consumer_keeps_its_number_and_its_first_start(self, work: Work, consumer: int) -> None:
-        """Fails: a consumer forgets at a restart what it has handled, or begins again at another place."""
+        """Fails: after a restart, a consumer forgets which messages it has handled, or starts from a different position."""
         with work.transaction():
             again = work.do(
                 work.store.inbox.register(
@@ -46,8 +46,8 @@ class InboxConformance(Bench):
         assert (again.id, again.start_at, again.first) == (consumer, "earliest", False)
 
     def test_a_renamed_consumer_keeps_its_row_and_its_group(self, work: Work, consumer: int) -> None:
-        """Fails: after a consumer was renamed, or while old and new release run side by side, events are handled twice. Both
-        names lead there from now on."""
+        """Fails: events are handled twice after a consumer was renamed, or while the old and new releases run side by side.
+        Both names must resolve to the same consumer row."""
         for name in ("shop.shelf", "shop.stock", "shop.shelf"):
             with work.transaction():
                 again = work.do(
@@ -61,7 +61,7 @@ class InboxConformance(Bench):
                     )
                 )
             assert (again.id, again.start_at, again.first, again.group) == (consumer, "earliest", False, "shop.stock")
-        assert [one.name for one in work.do(recorded(work.store.admin.table))] == ["shop.shelf"]
+        assert [row.name for row in work.do(recorded(work.store.admin.table))] == ["shop.shelf"]
 
     def test_a_message_is_fresh_once(self, work: Work, consumer: int) -> None:
         """Fails: a message that the broker delivers again has its effect twice."""
@@ -115,11 +115,11 @@ class InboxConformance(Bench):
         work.connection.rollback()
 
     def test_markers_of_others_are_found_open_until_they_are_closed(self, work: Work, consumer: int) -> None:
-        """Fails: a message that kills its process is not found out, and kills one worker after the other."""
+        """Fails: a message that crashes its process is not identified, and crashes one worker after another."""
         inbox = work.store.inbox
         marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]', alone=True, crashes=1))
-        (found,) = work.do(inbox.open_runs(consumer, "w2"))
-        assert (found.id, found.worker, found.alone, found.crashes) == (marker, "w1", True, 1)
+        (open_run,) = work.do(inbox.open_runs(consumer, "w2"))
+        assert (open_run.id, open_run.worker, open_run.alone, open_run.crashes) == (marker, "w1", True, 1)
         assert work.do(inbox.open_runs(consumer, "w1")) == []
         assert [run.id for run in work.do(inbox.markers(consumer, "w2"))] == [marker]
         assert [run.id for run in work.do(inbox.open_runs_without_inbox(consumer, "w2"))] == [marker]
@@ -129,14 +129,15 @@ class InboxConformance(Bench):
         assert work.count("runs") == 0
 
     def test_a_marker_counts_the_crashes_that_were_charged_to_nobody(self, work: Work, consumer: int) -> None:
-        """Fails: a slow message that kills its process is never found out, or is charged with the crash of another."""
+        """Fails: a slow message that crashes its process is never identified, or is blamed for a crash that another message
+        caused."""
         inbox = work.store.inbox
         marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]', alone=True, crashes=1))
-        assert [found.lapses for found in work.do(inbox.open_runs(consumer, "w2"))] == [0]
+        assert [run.lapses for run in work.do(inbox.open_runs(consumer, "w2"))] == [0]
         for lapses, alone in ((1, False), (2, True)):
             assert work.do(inbox.mark_lapses(marker, lapses, alone=alone))
-            (found,) = work.do(inbox.open_runs(consumer, "w2"))
-            assert (found.lapses, found.alone, found.crashes) == (lapses, alone, 1)
+            (open_run,) = work.do(inbox.open_runs(consumer, "w2"))
+            assert (open_run.lapses, open_run.alone, open_run.crashes) == (lapses, alone, 1)
         work.do(inbox.void("w1", [marker]))
         assert not work.do(inbox.mark_lapses(marker, 3, alone=False))
         work.do(inbox.unmark_start([marker]))
@@ -149,8 +150,8 @@ class InboxConformance(Bench):
     def test_a_message_that_another_worker_runs_is_waited_for(
         self, work: Work, workers: Workers, consumer: int, committed: bool
     ) -> None:
-        """Fails: after a rebalance two workers handle the same message, both with effect; or none of them, if the first rolls
-        back."""
+        """Fails: after a rebalance, two workers handle the same message and both take effect; or neither does, if the first
+        rolls back."""
         other = workers()
         work.connection.begin()
         entries = [Entry("shop", "m1", hash_of(b"{}"))]
@@ -186,7 +187,8 @@ class InboxConformance(Bench):
 
     @concerns(many_writers=True)
     def test_a_wait_for_another_worker_ends_in_time(self, work: Work, workers: Workers, consumer: int) -> None:
-        """Fails: a slow handler elsewhere stops a whole worker. The error must say that it is worth another try."""
+        """Fails: a slow handler in another worker blocks this whole worker. The lock timeout must be classified as
+        retryable."""
         other = workers()
         with self.admitting(work, consumer, "m1"), pytest.raises(Exception) as refusal:
             self.process(other, consumer, "m1", lock_timeout_ms=20)
@@ -214,17 +216,18 @@ class InboxConformance(Bench):
         session = frozen.do(sessions.open(frozen.connection.driver, LEASE_S))
         watch = SessionWatch(LEASE_S)
         clock = itertools.count(step=LEASE_S / 4).__next__
-        if session is None:  # then only the limit of `admit` ends it
+        # Without session tracking, only the timeout set by `admit` ends a frozen transaction.
+        if session is None:
             assert (work.do(sessions.heartbeats()), work.do(sessions.end_frozen(watch, clock))) == ([], 0)
             return
         frozen.connection.begin()
         frozen.do(work.store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
         with waiting(other, lambda: self.process(other, consumer, "m1", lock_timeout_ms=None)) as fresh:
             for _ in range(8):
-                before = [one for one in work.do(sessions.heartbeats()) if one.session == session]
+                before = [heartbeat for heartbeat in work.do(sessions.heartbeats()) if heartbeat.session == session]
                 work.do(sessions.renew([session], LEASE_S))
                 assert (work.do(sessions.expire(before)), work.do(sessions.end_frozen(watch, clock))) == (0, 0), "it is alive"
-            before = [one for one in work.do(sessions.heartbeats()) if one.session == session]
+            before = [heartbeat for heartbeat in work.do(sessions.heartbeats()) if heartbeat.session == session]
             work.do(sessions.renew_all(this_process(work.store.dialect.has_server)))
             assert work.do(sessions.expire(before)) == 0, "its supervisor stands in for it"
             until(lambda: work.do(sessions.end_frozen(watch, clock)), "it is ended")
@@ -242,9 +245,9 @@ class InboxConformance(Bench):
             return
         lent.do(work.store.inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
         lent.connection.close()
-        assert [found.alive for found in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [True]
-        work.do(sessions.expire([one for one in work.do(sessions.heartbeats()) if one.session == session]))
-        assert [found.alive for found in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [False]
+        assert [run.alive for run in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [True]
+        work.do(sessions.expire([beat for beat in work.do(sessions.heartbeats()) if beat.session == session]))
+        assert [run.alive for run in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [False]
 
     @concerns(has_server=True)
     def test_all_connections_name_the_same_server(self, work: Work, workers: Workers) -> None:
@@ -262,11 +265,12 @@ class InboxConformance(Bench):
             stuck.do(work.store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
             for _ in range(2):
                 work.do(sessions.end(session))
-        assert session not in [one.session for one in work.do(sessions.heartbeats())]
+        assert session not in [heartbeat.session for heartbeat in work.do(sessions.heartbeats())]
         assert self.process(work, consumer, "m1", lock_timeout_ms=None) == {("shop", "m1")}
 
     def session_number(self, work: Work) -> int:
-        """The number by which the database's server knows a connection. The suite does not need it: sessions have names."""
+        """Raises ``TypeError``. A subclass could return the server's id for a connection here, but the suite no longer needs it
+        because sessions are identified by name."""
         raise TypeError(f"{type(self).__name__} does not say by which number the server knows a connection")
 
     @concerns(many_writers=True)
@@ -282,7 +286,7 @@ class InboxConformance(Bench):
     # One handler transaction
 
     def test_a_message_that_did_not_run_is_taken_out(self, work: Work, consumer: int) -> None:
-        """Fails: when one message of a batch is put off, it counts as handled."""
+        """Fails: a message that was postponed out of a batch counts as handled."""
         with self.admitting(work, consumer, "m1", "m2"):
             work.do(work.store.inbox.take_out(consumer, [("shop", "m2")]))
         assert (self.state(work, consumer, "m1"), self.state(work, consumer, "m2")) == ("p", None)
@@ -296,10 +300,10 @@ class InboxConformance(Bench):
         assert self.state(work, consumer, "m1") == "k"
 
     def test_more_keys_wait_than_are_told_at_once(self, work: Work, consumer: int) -> None:
-        """Fails: with many waiting keys, later messages of some overtake earlier ones."""
+        """Fails: when many keys are blocked, later messages of some keys overtake earlier ones."""
         parked = [message(f"m{n}", queue=OrderingKey("orders", True, b"%d" % n)) for n in range(WAITING_MAX + 1)]
         self.park(work, consumer, *parked[1:], delay_s=60)
-        for waits in (frozenset(one.queue for one in parked[1:]), None):
+        for waits in (frozenset(stored.queue for stored in parked[1:]), None):
             with work.transaction():
                 admitted = work.do(work.store.inbox.admit(consumer, [], lock_timeout_ms=50, lease_s=LEASE_S))
                 assert admitted.waiting == waits
@@ -320,7 +324,7 @@ class InboxConformance(Bench):
     # Start markers
 
     def test_a_worker_whose_marker_is_gone_commits_nothing(self, work: Work, workers: Workers, consumer: int) -> None:
-        """Fails: a worker that was taken for dead wakes up and commits messages that another one is running."""
+        """Fails: a worker that was presumed dead wakes up and commits messages that another worker is running."""
         inbox = work.store.inbox
         other = workers()
         for end in (inbox.unmark_start, lambda markers: inbox.void("w1", markers)):
@@ -341,7 +345,7 @@ class InboxConformance(Bench):
         work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
         open_ = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"],["shop","m2"]]'))
         again = work.do(inbox.mark_start(consumer, "w1", '[["shop","m3"]]', replaces=[open_]))
-        assert [found.id for found in other.do(inbox.open_runs(consumer, "w2"))] == [again]
+        assert [run.id for run in other.do(inbox.open_runs(consumer, "w2"))] == [again]
 
     # The consumer's row
 
@@ -378,7 +382,7 @@ class InboxConformance(Bench):
         assert rows == [(hour, 10, 2, 4)]
 
     def test_applications_that_share_a_consumer_see_each_other(self, work: Work, consumer: int) -> None:
-        """Fails: a copied service takes events away from its original, and no operator is told."""
+        """Fails: a copy of a service takes events away from the original, and nothing warns the operator."""
         inbox = work.store.inbox
         assert [work.do(inbox.works_for(consumer, "shop")) for _ in range(2)] == [["shop"], ["shop"]]
         assert work.do(inbox.works_for(consumer, "copy")) == ["copy", "shop"]
@@ -396,7 +400,7 @@ class InboxConformance(Bench):
         assert sum(name.startswith(f"ignored:{consumer}:") for name in names) == SEEN_MAX
 
     def test_a_topic_that_was_made_anew_is_noticed(self, work: Work, consumer: int) -> None:
-        """Fails: events are lost with a deleted topic, and no operator is told."""
+        """Fails: events are lost with a deleted topic, and nothing warns the operator."""
         inbox = work.store.inbox
         assert work.transact(inbox.reads(consumer, "kafka:1", {"a": "1", "b": "2"})) == []
         assert work.transact(inbox.reads(consumer, "kafka:1", {"a": "1", "b": "3"})) == ["b"]
@@ -405,7 +409,7 @@ class InboxConformance(Bench):
         assert work.count("audit") == 1
 
     def test_a_database_knows_itself(self, work: Work, workers: Workers) -> None:
-        """Fails: workers of one service take one another for those of a copied database, and refuse to start."""
+        """Fails: workers of one service mistake each other for workers of a copied database, and refuse to start."""
         identity = work.do(work.store.inbox.database())
         assert identity
         assert workers().do(work.store.inbox.database()) == identity

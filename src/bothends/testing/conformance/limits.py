@@ -1,4 +1,4 @@
-"""Tests of lines, and of the counters of limits. Part of ``StoreConformance``."""
+"""Tests of the wait queues and counters behind rate and concurrency limits. Part of ``StoreConformance``."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from bothends.testing.conformance.bench import KEY, LEASE_S, OTHER, Bench, Work,
 __all__ = ["LimitConformance"]
 
 _THIRD = OrderingKey("orders", True, b"16")
-"""Comes last, and sorts first."""
+"""A key that the tests enqueue last but that sorts first, to show that a wait queue is in order of arrival."""
 
 
-def _line_up(bench: Bench, work: Work, consumer: int, lines: dict[OrderingKey, str], bands: tuple[str, ...] = ()) -> None:
-    """Parks one message for each key in this order, and puts the keys into their lines."""
+def _enqueue_keys(bench: Bench, work: Work, consumer: int, lines: dict[OrderingKey, str], bands: tuple[str, ...] = ()) -> None:
+    """Parks one message for each key of ``lines``, in order, and adds each key to the wait queue that it maps to."""
     messages = [message(key.key.decode(), queue=key, reason="waiting") for key in lines]
-    with bench.admitting(work, consumer, *(one.id for one in messages)):
+    with bench.admitting(work, consumer, *(parked.id for parked in messages)):
         work.do(work.store.inbox.park(consumer, messages, []))
         work.do(work.store.inbox.join_lines(consumer, lines, bands))
 
@@ -30,7 +30,7 @@ class LimitConformance(Bench):
     def test_only_the_first_keys_of_a_line_are_woken(self, work: Work, consumer: int) -> None:
         """Fails: waiting keys overtake each other, all run at once, or wait behind another tenant's."""
         inbox = work.store.inbox
-        _line_up(self, work, consumer, {KEY: "big", OTHER: "small", _THIRD: "big"})
+        _enqueue_keys(self, work, consumer, {KEY: "big", OTHER: "small", _THIRD: "big"})
         assert self.lease(work, consumer) == []
         assert work.do(inbox.list_lines(consumer, after="", most=10)) == ["big", "small"]
         assert work.do(inbox.list_lines(consumer, after="big", most=10)) == ["small"]
@@ -47,14 +47,15 @@ class LimitConformance(Bench):
         """Fails: a backlog of low priority for a host that is down hides that newer messages could run."""
         bands = ("high", "middle", "low")
         keys = [KEY._replace(topic=topic, key=topic.encode()) for topic in ("low", "high", "middle")]
-        _line_up(self, work, consumer, dict.fromkeys(keys, "line"), bands)
+        _enqueue_keys(self, work, consumer, dict.fromkeys(keys, "line"), bands)
         for count in (1, 2, 3):
             assert work.do(work.store.inbox.wake_lines(consumer, {"line": count}, from_end=True)) == [keys[-count]]
 
     def test_a_key_returns_to_its_turn_or_to_the_end(self, work: Work, consumer: int) -> None:
-        """Fails: a key that finds no slot loses its place, or the same key probes an outage again and again."""
+        """Fails: a key that finds no free slot loses its place in the wait queue, or an outage is always probed with the same
+        key."""
         inbox = work.store.inbox
-        _line_up(self, work, consumer, {KEY: "line", OTHER: "line"})
+        _enqueue_keys(self, work, consumer, {KEY: "line", OTHER: "line"})
         for last in (False, True):
             assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [KEY]
             (lease,) = self.lease(work, consumer)
@@ -68,9 +69,9 @@ class LimitConformance(Bench):
         assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [KEY]
 
     def test_waiting_messages_are_counted_apart(self, work: Work, consumer: int) -> None:
-        """Fails: one tenant's line pauses the consumer at ``parked_max``, or grows without a limit."""
+        """Fails: one tenant's wait queue pauses the consumer at ``parked_max``, or grows without a limit."""
         inbox = work.store.inbox
-        _line_up(self, work, consumer, {KEY: "line", OTHER: "line"})
+        _enqueue_keys(self, work, consumer, {KEY: "line", OTHER: "line"})
         failed = message("failed", queue=_THIRD)
         self.park(work, consumer, failed)
         size = work.do(inbox.measure(consumer, 10)).bytes - len(failed.id) + len(KEY.key)
@@ -79,16 +80,17 @@ class LimitConformance(Bench):
         assert work.do(inbox.measure_waiting(consumer, 1)) == (1, size)
 
     def test_time_in_a_line_does_not_count_as_waiting_for_a_newer_worker(self, work: Work, consumer: int) -> None:
-        """Fails: an event that has waited for a limit is dead as soon as an older worker meets it."""
+        """Fails: an event that has waited for a limit becomes a dead letter as soon as a worker with an older schema reads
+        it."""
         inbox = work.store.inbox
-        _line_up(self, work, consumer, {KEY: "line"})
+        _enqueue_keys(self, work, consumer, {KEY: "line"})
         self.forward(work, 3_600)
         work.transact(inbox.begin_schema_patience(consumer, KEY))
-        assert [one.parked_s < 3_600 for one in work.do(inbox.heads(consumer, KEY, 1))] == [True]
+        assert [head.parked_s < 3_600 for head in work.do(inbox.heads(consumer, KEY, 1))] == [True]
 
     def test_an_old_line_sleeps_on(self, work: Work, consumer: int) -> None:
-        """Fails: after a day all keys of a long line are due at once, and retries wait behind them."""
-        _line_up(self, work, consumer, {KEY: "line"})
+        """Fails: after a day, all keys of a long wait queue become due at once, and retries wait behind them."""
+        _enqueue_keys(self, work, consumer, {KEY: "line"})
         self.forward(work, 0.75 * ASLEEP_S)
         assert not work.do(work.store.inbox.prolong_sleep(consumer))
         self.forward(work, 0.75 * ASLEEP_S)
@@ -113,8 +115,8 @@ class LimitConformance(Bench):
         waits = "[[1, 0, 7, true]]"
         work.transact(inbox.lock_counters(["same", "changed"]))
         work.do(inbox.replace_turns({"same": ("[]", waits), "changed": ("[[2, 0, 0, false]]", waits)}))
-        found = work.do(read_slots(work.store.admin, ["same", "changed"])).turns
-        assert (found["same"].text, found["changed"].text) == (waits, "[]")
+        turns = work.do(read_slots(work.store.admin, ["same", "changed"])).turns
+        assert (turns["same"].text, turns["changed"].text) == (waits, "[]")
 
     @concerns(many_writers=True)
     def test_one_worker_at_a_time_has_a_counter(self, work: Work, workers: Callable[[], Work]) -> None:

@@ -24,7 +24,7 @@ class MarkerConformance(Bench):
     """Tests of the steps behind ``service.inbox``."""
 
     def test_the_application_commits_an_inbox_row_with_its_result(self, work: Work) -> None:
-        """Fails: ``inbox.add`` lets a copy through, or the copy gets another answer than the first."""
+        """Fails: ``inbox.add`` lets a duplicate through, or the duplicate gets a different result than the original."""
         markers = work.store.markers
         assert work.do(markers.read(KEY)) is None
         with work.transaction():
@@ -34,7 +34,7 @@ class MarkerConformance(Bench):
             assert _add(work) == Marker("p", b"hash", b"1")
 
     def test_a_worker_takes_over_the_rows_of_a_loop(self, work: Work) -> None:
-        """Fails: after a move from a loop to a worker, all old messages take effect again."""
+        """Fails: after an application moves from its own consume loop to a worker, all old messages take effect again."""
         with work.transaction():
             work.do(work.store.markers.lock_consumer(KEY.consumer))
             _add(work)

@@ -1,4 +1,4 @@
-"""Members of a group and publishers for the conformance suites. Every wait has a limit."""
+"""Helpers that consume and publish records in the broker conformance suites. Every wait has a timeout."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from bothends.message import Record
 __all__ = ["WITHIN_S", "Reader", "publish", "reports_of", "until"]
 
 WITHIN_S = 90.0
-"""Whatever takes longer hangs. It is the only limit of the suites, and says nothing about speed."""
+"""The suites' only timeout, in seconds. Anything slower is treated as a hang; this is not a performance requirement."""
 _LOOK_AGAIN_S = 0.001
 
 
 def until(condition: Callable[[], object], what: str | Callable[[], str], within_s: float = WITHIN_S) -> None:
-    """Calls ``condition`` until it is true. ``what`` is, or returns, the text of the failure."""
+    """Polls ``condition`` until it is true, and fails after ``within_s`` seconds. ``what`` is, or returns, the failure
+    message."""
     deadline = time.monotonic() + within_s
     while not condition():
         assert time.monotonic() < deadline, f"not within {within_s:.0f} s: {what() if callable(what) else what}"
@@ -26,7 +27,7 @@ def until(condition: Callable[[], object], what: str | Callable[[], str], within
 
 
 class Reader:
-    """One member of a group. ``records`` has all records that it received, in order."""
+    """A consumer group member for broker tests. ``records`` collects every record that it received, in order."""
 
     def __init__(self, broker: Broker, group: str, *topics: str, start: StartAt | None = None, **options: Any) -> None:
         self.held: set[Partition] = set()
@@ -48,9 +49,9 @@ class Reader:
         self.held.difference_update(partitions)
 
     def poll(self, max_records: int = 100, timeout_s: float = 0.05) -> list[Record]:
-        got = self.subscription.poll(max_records, timeout_s)
-        self.records += got
-        return got
+        records = self.subscription.poll(max_records, timeout_s)
+        self.records += records
+        return records
 
     def read(self, count: int, within_s: float = WITHIN_S) -> list[Record]:
         """Polls until ``count`` records have arrived in total."""
@@ -79,17 +80,18 @@ class Reader:
 
 
 def reports_of(publisher: Publisher, batches: int, within_s: float = WITHIN_S) -> dict[int, dict[int, PublishError]]:
-    """Returns the failures of each of ``batches`` batches. Asserts that none is reported twice."""
-    found: dict[int, dict[int, PublishError]] = {}
+    """Polls ``publisher`` until ``batches`` batches are reported, and returns the failures of each. Asserts that no batch is
+    reported twice."""
+    reports: dict[int, dict[int, PublishError]] = {}
 
     def reported() -> bool:
         for batch, failures in publisher.poll(0.05):
-            assert batch not in found, f"batch {batch} was reported twice"
-            found[batch] = failures
-        return len(found) >= batches
+            assert batch not in reports, f"batch {batch} was reported twice"
+            reports[batch] = failures
+        return len(reports) >= batches
 
-    until(reported, lambda: f"reports of {batches} batches, not only of {sorted(found)}", within_s)
-    return found
+    until(reported, lambda: f"reports of {batches} batches, not only of {sorted(reports)}", within_s)
+    return reports
 
 
 def publish(broker: Broker, records: Sequence[Outgoing]) -> None:

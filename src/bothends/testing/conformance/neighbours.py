@@ -1,7 +1,7 @@
-"""Tests a broker that other programs use too. In each case the events arrive, or their loss is reported.
+"""Tests a broker that other programs use too. In each test, the events must arrive or their loss must be reported.
 
-Subclass ``NeighbourConformance``, give it the fixture ``broker``, and write the acts of the other program with the server's own
-client. A test is left out if the subclass does not have the act that it needs.
+Subclass ``NeighbourConformance``, give it the fixture ``broker``, and implement the other program's actions with the server's
+own client. A test is omitted if the subclass lacks the action that it needs.
 """
 
 from __future__ import annotations
@@ -42,16 +42,17 @@ def _arrive_or_are_reported(reader: Reader, expected: Sequence[bytes]) -> None:
 
 
 class NeighbourConformance(LogSuite):
-    """Each act is a method that gets the broker and the name of a topic with one partition."""
+    """Tests a broker adapter against interference from other programs on the same server. A subclass implements each
+    interfering action as a method that gets the broker and the name of a topic with one partition."""
 
     write: ClassVar[Callable[[Any, Broker, str, Sequence[bytes]], None]]
     """Appends records with these values, in ways that the server allows and bothends never uses."""
     cut: ClassVar[Callable[[Any, Broker, str, int], None]]
-    """Removes all but this many of the newest records."""
+    """Removes all records of the topic except the given number of newest ones."""
     declare_anew: ClassVar[Callable[[Any, Broker, str], None]]
-    """Deletes what keeps the records, and creates it again."""
+    """Deletes the stream or log that stores the topic's records, and creates it again."""
     full: ClassVar[Callable[[Any, Broker], AbstractContextManager[object]]]
-    """Leaves the server without room while the block lasts. It gets no topic."""
+    """Makes the server run out of storage for the duration of the block. Unlike the other actions, it takes no topic."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
@@ -60,7 +61,7 @@ class NeighbourConformance(LogSuite):
             setattr(cls, test, None if test in missing else vars(NeighbourConformance)[test])
 
     def test_odd_records_arrive_between_ours(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
-        """Fails: a record of another program stops the worker, is delivered for ever, or is taken for expired."""
+        """Fails: another program's record stops the worker, is redelivered for ever, or is mistaken for an expired record."""
         topic = make_topic(1)
         self.write(broker, topic, _numbers(0, 6))
         publish(broker, numbered(topic, 6, 8))
@@ -71,11 +72,11 @@ class NeighbourConformance(LogSuite):
             assert values(reader.records + successor.read(5)) == _numbers(0, 8)
 
     def test_a_trim_of_unread_records_is_reported(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
-        """Fails: events are lost, and nobody is told."""
+        """Fails: unread events are trimmed from the log, and the loss is not reported."""
         self._trimmed(broker, make_topic(1), group, lambda topic: publish(broker, numbered(topic, 0, 3)))
 
     def test_a_trim_behind_odd_records_is_reported(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
-        """Fails: the loss is taken for a gap between the offsets of another program's records."""
+        """Fails: trimmed events are mistaken for a gap between the offsets of another program's records."""
         self._trimmed(broker, make_topic(1), group, lambda topic: self.write(broker, topic, _numbers(0, 3)))
 
     def _trimmed(self, broker: Broker, topic: str, group: str, begin: Callable[[str], None]) -> None:
@@ -90,7 +91,7 @@ class NeighbourConformance(LogSuite):
     def test_a_log_that_is_declared_anew_is_read_from_its_start_or_reported(
         self, broker: Broker, make_topic: MakeTopic, group: str
     ) -> None:
-        """Fails: the old position counts in the new log, whose first records are skipped."""
+        """Fails: the position in a deleted log is applied to the recreated log, whose first records are skipped."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 3))
         with closing(Reader(broker, group, topic)) as reader:
@@ -102,7 +103,7 @@ class NeighbourConformance(LogSuite):
 
     @pytest.mark.parametrize("wrong_s", [_MONTH_S, -_MONTH_S])
     def test_a_wrong_clock_removes_nothing(self, broker: Broker, make_topic: MakeTopic, group: str, wrong_s: int) -> None:
-        """Fails: a relay removes records that only its own clock calls old, or its records expire at once."""
+        """Fails: a relay with a wrong clock removes records that are not old, or publishes records that expire at once."""
         topic = make_topic(1)
         now_ns = time.time_ns
         publish(broker, numbered(topic, 0, 3))

@@ -40,11 +40,11 @@ class OperatorConformance(Bench):
             work.do(work.store.inbox.dead_letter(consumer, "team", [failed]))
             if holds:
                 work.do(work.store.inbox.park(consumer, [], [BlockedKey(KEY, "held", 0.0)]))
-        found = work.do(dead_letters.letters(work.store.admin, Filter(consumer=NAME)))
-        return next(one.id for one in found if one.message_id == id)
+        letters = work.do(dead_letters.letters(work.store.admin, Filter(consumer=NAME)))
+        return next(letter.id for letter in letters if letter.message_id == id)
 
     def queue(self, work: Work, consumer: int) -> list[str]:
-        return [one.id for one in work.do(work.store.inbox.heads(consumer, KEY, 10))]
+        return [head.id for head in work.do(work.store.inbox.heads(consumer, KEY, 10))]
 
     def test_the_parts_of_the_tables_are_listed(self, work: Work) -> None:
         """Fails: ``bothends doctor`` cannot notice a dropped column or index, or workers refuse tables that fit."""
@@ -58,16 +58,26 @@ class OperatorConformance(Bench):
         """Fails: ``bothends status`` and the alarms on it are wrong."""
         relay = relays()
         self.add(work, added("a", "1"), added("b", "2"), added("c", "3", delay=timedelta(days=1)))
-        found = work.do(status.outbox_status(work.store.admin))
-        assert (found["waiting"], found["held"], found["dead"], found["delayed"]) == (3, 0, 0, 0)
-        assert [one["name"] for one in found["relays"]] == ["conformance"]
+        outbox_status = work.do(status.outbox_status(work.store.admin))
+        assert (outbox_status["waiting"], outbox_status["held"], outbox_status["dead"], outbox_status["delayed"]) == (
+            3,
+            0,
+            0,
+            0,
+        )
+        assert [row["name"] for row in outbox_status["relays"]] == ["conformance"]
         relay.fetch()
         a, b, c = (row[SEQ] for row in relay.page.rows)
         assert relay.settle([Hold(a, "retrying"), Hold(b, "dead")], [c])
         self.add(work, added("d", topic="others"))
-        found = work.do(status.outbox_status(work.store.admin))
-        assert (found["waiting"], found["held"], found["dead"], found["delayed"]) == (1, 1, 1, 1)
-        assert [(one["topic"], one["waiting"]) for one in found["topics"]] == [("orders", 0), ("others", 1)]
+        outbox_status = work.do(status.outbox_status(work.store.admin))
+        assert (outbox_status["waiting"], outbox_status["held"], outbox_status["dead"], outbox_status["delayed"]) == (
+            1,
+            1,
+            1,
+            1,
+        )
+        assert [(row["topic"], row["waiting"]) for row in outbox_status["topics"]] == [("orders", 0), ("others", 1)]
         assert relay.publish() == ["d"]
         assert work.do(status.outbox_status(work.store.admin))["waiting"] == 0
         assert work.connection.execute(work.store.admin.backlog()).rows[0][0] == 0
@@ -78,7 +88,7 @@ class OperatorConformance(Bench):
         self.dies(work, consumer)
         self.park(work, consumer, message("m2"), message("m3"), delay_s=600)
         work.do(work.store.inbox.consumed(consumer, 1, joined=True))
-        (found,) = work.do(status.consumer_status(work.store.admin))
+        (consumer_status,) = work.do(status.consumer_status(work.store.admin))
         wanted = {
             "consumer": NAME,
             "owner": "team",
@@ -90,10 +100,10 @@ class OperatorConformance(Bench):
             "fingerprints": 1,
             "worker_alive": True,
         }
-        assert {name: value for name, value in found.items() if name in wanted} == wanted
+        assert {name: value for name, value in consumer_status.items() if name in wanted} == wanted
 
     def test_dead_letters_are_found_and_shown(self, work: Work, consumer: int) -> None:
-        """Fails: an operator does not find a message that was given up, or decides on the wrong bytes."""
+        """Fails: an operator cannot find a dead letter, or is shown the wrong body for it."""
         number = self.dies(work, consumer)
         self.dies(work, consumer, "m2", reason="conflict")
         admin = work.store.admin
@@ -140,7 +150,7 @@ class OperatorConformance(Bench):
         assert (row.state, bytes(row.result or b"")) == ("completed", b'"r1"')
 
     def test_a_discarded_dead_letter_lets_its_key_go_on(self, work: Work, consumer: int) -> None:
-        """Fails: a key waits for ever for a message that an operator has given up, or the message comes back."""
+        """Fails: a key stays blocked for ever by a message that an operator has discarded, or the message comes back."""
         number = self.dies(work, consumer, holds=True)
         self.park(work, consumer, message("m2"))
         assert [work.transact(discard(work.store.admin, number, ACTOR)) for _ in range(2)] == [True, False]
@@ -158,7 +168,7 @@ class OperatorConformance(Bench):
         assert (head.body, head.hash, head.dead_letter) == (b'{"a":1}', hash_of(b"{}"), number)
 
     def test_waiting_keys_are_listed_retried_and_skipped(self, work: Work, consumer: int) -> None:
-        """Fails: an operator cannot let a key go on that waits for its next attempt."""
+        """Fails: an operator cannot unblock a key that waits for its next attempt."""
         admin = work.store.admin
         self.park(work, consumer, message("m1", attempts=2), message("m2"), delay_s=600)
         (row,) = work.do(keys.keys(admin, NAME))
@@ -166,7 +176,7 @@ class OperatorConformance(Bench):
         assert work.transact(keys.retry(admin, NAME, b"17", ACTOR)) == "due now"
         (lease,) = self.lease(work, consumer)
         work.do(work.store.inbox.give_up(consumer, lease))
-        assert [one["id"] for one in work.do(keys.show(admin, NAME, b"17"))["waiting"]] == ["m1", "m2"]
+        assert [parked["id"] for parked in work.do(keys.show(admin, NAME, b"17"))["waiting"]] == ["m1", "m2"]
         for _ in range(2):
             work.transact(keys.skip(admin, NAME, b"17", ACTOR))
         assert (self.queue(work, consumer), self.state(work, consumer, "m1")) == (["m2"], "d"), "skipped once"
@@ -237,7 +247,7 @@ class PurgeConformance(Bench):
         self.process(work, consumer, "kept")
         with self.admitting(work, consumer, "dead", "open"):
             work.do(inbox.dead_letter(consumer, "", [message("dead", reason="permanent"), message("open", reason="permanent")]))
-        number = next(one.id for one in work.do(dead_letters.letters(admin, Filter())) if one.message_id == "dead")
+        number = next(letter.id for letter in work.do(dead_letters.letters(admin, Filter())) if letter.message_id == "dead")
         work.transact(discard(admin, number, ACTOR))
         for name, column in (("effects", "changed_at"), ("dead_letters", "changed_at"), ("audit", "at")):
             self.age(work, name, column, 40 * DAY_S)
@@ -255,7 +265,7 @@ class PurgeConformance(Bench):
             "trends": 0,
         }
         assert work.rows(f"select message_id from {table(work.store, 'effects')}") == [("kept",)]
-        assert [one.message_id for one in work.do(dead_letters.letters(admin, Filter()))] == ["open"]
+        assert [letter.message_id for letter in work.do(dead_letters.letters(admin, Filter()))] == ["open"]
 
     def test_a_request_keeps_its_first_reply(self, work: Work) -> None:
         """Fails: a caller gets a late reply, a second one, or that of another service's request."""
@@ -283,7 +293,7 @@ class PurgeConformance(Bench):
         assert removed.rows == {"given ids": 1}
 
     def test_a_forgotten_consumer_leaves_nothing(self, work: Work, consumer: int) -> None:
-        """Fails: a consumer of the same name that starts later skips what the forgotten one had handled."""
+        """Fails: a new consumer with the name of a removed one skips the messages that the removed consumer had handled."""
         self.process(work, consumer, "m1")
         self.park(work, consumer, message("m2"))
         admin = work.store.admin

@@ -19,7 +19,7 @@ __all__ = ["OutboxConformance"]
 
 
 class OutboxConformance(Bench):
-    """Tests of adding rows in the caller's transaction."""
+    """Tests adding outbox rows in the caller's transaction."""
 
     def outbox(self, work: Work, columns: str) -> list[tuple[Any, ...]]:
         return work.rows(f"select {columns} from {table(work.store, 'outbox')} order by seq")
@@ -33,20 +33,20 @@ class OutboxConformance(Bench):
         assert keys == [b"0", b"1", b"2", b"3", b"4", b"last"]
 
     def test_many_events_are_one_batch_in_order(self, work: Work) -> None:
-        """Fails: large lists of events are cut, or mixed up where statements end."""
+        """Fails: large lists of events are truncated, or reordered where they are split into several statements."""
         with work.transaction():
             work.do(work.store.outbox.add([added(key=str(n)) for n in range(1_203)]))
         assert [int(bytes(key)) for (key,) in self.outbox(work, "key")] == list(range(1_203))
 
     def test_a_rolled_back_event_is_not_there(self, work: Work) -> None:
-        """Fails: events are published of things that never happened."""
+        """Fails: events are published although their transaction was rolled back."""
         work.connection.begin()
         work.do(work.store.outbox.add([added()]))
         work.connection.rollback()
         assert work.count("outbox") == 0
 
     def test_bytes_keys_and_nothing_keep_their_differences(self, work: Work) -> None:
-        """Fails: an empty key or body arrives as none, or none as an empty one."""
+        """Fails: an empty key or body arrives as None, or None arrives as an empty value."""
         events = [
             added(body=b""),
             added(body=b"null"),
@@ -77,8 +77,8 @@ class OutboxConformance(Bench):
         keys = ["a", "é", "a", "é", ""]
         with work.transaction():
             work.do(work.store.outbox.add([added(key=key) for key in keys]))
-        found: list[tuple[int, bytes]] = []
+        lanes_and_keys: list[tuple[int, bytes]] = []
         for number in range(LANES):
             page = work.do(work.store.relay.rows.fetch([Stream(1 << number, 0, "")], limit=10))
-            found += [(number, bytes(row[KEY])) for row in page.rows]
-        assert sorted(found) == sorted((lane(key.encode()), key.encode()) for key in keys)
+            lanes_and_keys += [(number, bytes(row[KEY])) for row in page.rows]
+        assert sorted(lanes_and_keys) == sorted((lane(key.encode()), key.encode()) for key in keys)

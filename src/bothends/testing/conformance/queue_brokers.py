@@ -44,7 +44,8 @@ def events(topic: str, start: int, stop: int, *, keys: int = 5) -> list[Outgoing
 
 
 def _numbers(records: Sequence[Record]) -> list[int]:
-    """Returns the number of each record at its first delivery, as an inbox would let them pass."""
+    """Returns the number in each record's value, without duplicates and in order of first delivery, as an inbox would see
+    them."""
     return list(dict.fromkeys(int(record.value or b"") for record in records))
 
 
@@ -62,7 +63,7 @@ def _queues(broker: Broker) -> Queues:
 
 
 class Taker(Reader):
-    """One worker of a group, on queues."""
+    """A consumer for tests of queue brokers. It subscribes to a group's queues and collects the records that it receives."""
 
     def __init__(
         self, broker: Broker, group: str, *topics: str, ordered: bool = True, database: DatabaseId | None = None
@@ -80,7 +81,7 @@ class Taker(Reader):
         """Polls and acknowledges until ``count`` different messages have arrived. Returns each once."""
 
         def different() -> list[Record]:
-            return list({(one.key, one.value, tuple(one.headers)): one for one in self.records}.values())
+            return list({(record.key, record.value, tuple(record.headers)): record for record in self.records}.values())
 
         def step() -> bool:
             self.ack(self.poll())
@@ -94,9 +95,9 @@ class QueueConformance:
     """The tests that every broker with queues must pass. The module's docstring shows how to use it."""
 
     lease_s: ClassVar[float] = 2.0
-    """The lease of ``hasty``."""
+    """The duration in seconds of a message lease on the broker of the ``hasty`` fixture."""
     too_large: ClassVar[int] = 2_000_000
-    """Bytes of a body that the broker does not take."""
+    """A body size in bytes that the broker rejects as too large."""
     write: ClassVar[Callable[[Any, Broker, str, Sequence[bytes]], None]]
     """Publishes messages with these bodies and no headers to a topic, with the broker's own client."""
     foreign_queue: ClassVar[Callable[[Any, Broker, Sequence[bytes]], AbstractContextManager[str]]]
@@ -122,7 +123,7 @@ class QueueConformance:
 
     @pytest.fixture
     def topic(self, broker: Broker, group: str) -> Iterator[str]:
-        """A topic with a queue for ``group``."""
+        """Creates a topic with a queue for ``group``, and deletes both after the test."""
         name = f"conformance-{uuid.uuid4().hex[:12]}.events"
         assert broker.create_topic(name, 2)
         assert _queues(broker).create(group, name)
@@ -150,7 +151,7 @@ class QueueConformance:
         assert broker.topic(topic).state == "missing"
 
     def test_it_answers_has_an_identity_and_no_positions(self, broker: Broker) -> None:
-        """Fails: a relay takes another broker for its own, or an operator believes that a reset has worked."""
+        """Fails: a relay mistakes another broker for its own, or an operator believes that a position reset has worked."""
         broker.ping(WITHIN_S)
         assert broker.cluster_id() == broker.cluster_id() != ""
         with pytest.raises(ConfigError, match="no positions"):
@@ -173,15 +174,15 @@ class QueueConformance:
 
     def test_a_queue_belongs_to_one_database(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: two deployments each get a part of the events, and both look healthy."""
-        one = DatabaseId("a" * 32, "postgresql://one/shop")
-        other = DatabaseId("b" * 32, "postgresql://other/shop")
+        first = DatabaseId("a" * 32, "postgresql://one/shop")
+        second = DatabaseId("b" * 32, "postgresql://other/shop")
         publish(broker, events(topic, 0, 1))
-        with closing(Taker(broker, group, topic, database=one)) as taker:
+        with closing(Taker(broker, group, topic, database=first)) as taker:
             taker.read(1)
-        with pytest.raises(ConfigError, match="--adopt"), closing(Taker(broker, group, topic, database=other)) as taker:
+        with pytest.raises(ConfigError, match="--adopt"), closing(Taker(broker, group, topic, database=second)) as taker:
             taker.read(1)
-        broker.claim(group, other, adopt=True)
-        with closing(Taker(broker, group, topic, database=other)) as taker:
+        broker.claim(group, second, adopt=True)
+        with closing(Taker(broker, group, topic, database=second)) as taker:
             assert _numbers(taker.drain(1)) == [0]
 
     # Publishing
@@ -217,18 +218,18 @@ class QueueConformance:
         sent = [Outgoing(topic, b"k", body, headers) for body in bodies] + [Outgoing(topic, key, b"1", []) for key in keys]
         publish(broker, sent)
         with closing(Taker(broker, group, topic)) as taker:
-            found = taker.drain(len(sent))
-        assert values([one for one in found if one.key == b"k"]) == bodies
-        assert all(in_order(broker, one.headers) == in_order(broker, headers) for one in found if one.key == b"k")
-        assert {one.key for one in found if one.key != b"k"} == set(keys)
-        assert {one.origin.topic for one in found} == {topic}
+            records = taker.drain(len(sent))
+        assert values([record for record in records if record.key == b"k"]) == bodies
+        assert all(in_order(broker, record.headers) == in_order(broker, headers) for record in records if record.key == b"k")
+        assert {record.key for record in records if record.key != b"k"} == set(keys)
+        assert {record.origin.topic for record in records} == {topic}
 
     def test_the_same_id_from_another_source_or_with_another_body_arrives(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: the broker's duplicate detection drops another service's event, or hides a conflict."""
         sent = [(b"shop", b"1"), (b"bank", b"1"), (b"shop", b"2")]
         publish(broker, [Outgoing(topic, b"k", body, [("ce_id", b"m1"), ("ce_source", source)]) for source, body in sent])
         with closing(Taker(broker, group, topic)) as taker:
-            assert [(dict(one.headers)["ce_source"], one.value) for one in taker.drain(3)] == sent
+            assert [(dict(record.headers)["ce_source"], record.value) for record in taker.drain(3)] == sent
 
     def test_a_record_that_is_too_large_is_the_events_fault(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: one event that is too large stops the outbox, or is overtaken by the next one of its key."""
@@ -237,7 +238,7 @@ class QueueConformance:
             publisher.send(0, [*events(topic, 0, 1), Outgoing(topic, b"k0", b"x" * self.too_large, []), *events(topic, 5, 6)])
             failures = reports_of(publisher, 1)[0]
             publisher.abandon()
-            assert {index: (one.blame, one.reason) for index, one in failures.items()} == {
+            assert {index: (failure.blame, failure.reason) for index, failure in failures.items()} == {
                 1: (Blame.MESSAGE, "too_large"),
                 2: (Blame.MESSAGE, "not_sent"),
             }
@@ -258,7 +259,8 @@ class QueueConformance:
     # Reading
 
     def test_only_what_is_not_acknowledged_comes_again(self, broker: Broker, topic: str, group: str) -> None:
-        """Fails: a stop loses messages, or a worker does not look for the crash that a redelivery may mean."""
+        """Fails: stopping a worker loses messages, or the next worker does not check whether a redelivery was caused by a
+        crash."""
         publish(broker, events(topic, 0, 2, keys=1))
         with closing(Taker(broker, group, topic)) as first:
             first.ack(first.read(1)[:1])
@@ -285,21 +287,21 @@ class QueueConformance:
             paused: list[Partition] = list(taker.held)
             taker.subscription.pause(paused)
             publish(broker, events(topic, 1, 10))
-            assert not [one for _ in range(5) for one in taker.poll() if one.origin[:2] in paused]
+            assert not [record for _ in range(5) for record in taker.poll() if record.origin[:2] in paused]
             taker.subscription.resume(paused)
             _assert_in_order(taker.drain(10), 10)
 
     def test_workers_share_a_queue_and_keep_the_order_of_each_key(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: a second worker gets a later message of a key while the first has an earlier one."""
         handled: list[Record] = []
-        with closing(Taker(broker, group, topic)) as one, closing(Taker(broker, group, topic)) as other:
+        with closing(Taker(broker, group, topic)) as first, closing(Taker(broker, group, topic)) as second:
 
             def turn() -> bool:
-                held = one.poll(7, 0.01)
-                handled.extend(got := other.poll(7, 0.01))
-                other.ack(got)
+                held = first.poll(7, 0.01)
+                handled.extend(records := second.poll(7, 0.01))
+                second.ack(records)
                 handled.extend(held)
-                one.ack(held)
+                first.ack(held)
                 return len(_numbers(handled)) == 60
 
             turn()
@@ -319,7 +321,7 @@ class QueueConformance:
                 until(lambda: frozen.poll() is not None and any(lost for _, lost in frozen.taken), "it learns of its loss")
 
     def test_leases_are_renewed_while_the_worker_polls(self, hasty: Broker, topic: str, group: str) -> None:
-        """Fails: messages that wait for a slow handler go to a second worker, and the first is not told."""
+        """Fails: messages that wait for a slow handler go to a second worker, and the first worker is not notified."""
         publish(hasty, events(topic, 0, 1))
         with closing(Taker(hasty, group, topic)) as slow:
             slow.read(1)
@@ -353,7 +355,7 @@ class QueueConformance:
     # Other programs
 
     def test_a_queue_that_is_made_anew_gets_another_id(self, broker: Broker, topic: str, group: str) -> None:
-        """Fails: the messages of a deleted queue are lost in silence, or its worker never reads again."""
+        """Fails: the messages of a deleted queue are lost without a report, or its worker never reads again."""
         publish(broker, events(topic, 0, 1))
         with closing(Taker(broker, group, topic)) as taker:
             taker.drain(1)
@@ -377,8 +379,10 @@ class QueueConformance:
         with self.foreign_queue(broker, [b"0", b"1", b"2"]) as name:
             assert (broker.topic(name).state, broker.create_topic(name, 1)) == ("ok", False)
             with closing(Taker(broker, "conformance", name, ordered=False)) as taker:
-                found = taker.drain(3)
-        assert sorted((one.origin.topic, one.key, one.value) for one in found) == [(name, None, b"%d" % n) for n in range(3)]
+                records = taker.drain(3)
+        assert sorted((record.origin.topic, record.key, record.value) for record in records) == [
+            (name, None, b"%d" % n) for n in range(3)
+        ]
 
     def test_a_queue_without_order_is_refused(self, broker: Broker) -> None:
         """Fails: a consumer that needs order silently gets none."""
@@ -390,7 +394,8 @@ class QueueConformance:
             taker.read(1)
 
     def test_a_low_delivery_limit_is_refused(self, broker: Broker, topic: str, group: str) -> None:
-        """Fails: a few kills take messages out of the queue, and later ones of their keys overtake them."""
+        """Fails: after a few worker crashes the broker drops messages from the queue, and later messages of their keys overtake
+        them."""
         self.limit_deliveries(broker, group, topic, 10)
         with pytest.raises(ConfigError, match="after 10 deliveries"), closing(Taker(broker, group, topic)) as taker:
             taker.read(1)

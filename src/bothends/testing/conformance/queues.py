@@ -1,4 +1,4 @@
-"""Tests of messages that wait and of dead letters. Part of ``StoreConformance``."""
+"""Tests of parked messages and dead letters. Part of ``StoreConformance``."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ class QueueConformance(Bench):
         for id, key in (("m1", OTHER), ("m2", KEY)):
             marker, may_run = work.do(inbox.mark_start_and_check(consumer, "w1", ("shop", id), key, call=""))
             assert not may_run
-            (found,) = work.do(inbox.markers(consumer, "w2"))
-            assert (found.id, json.loads(found.messages), found.alone) == (marker, [["shop", id]], False)
+            (run,) = work.do(inbox.markers(consumer, "w2"))
+            assert (run.id, json.loads(run.messages), run.alone) == (marker, [["shop", id]], False)
             work.do(inbox.unmark_start([marker]))
 
     def test_a_key_of_bytes_and_a_message_without_key_are_two_queues(self, work: Work, consumer: int) -> None:
@@ -50,7 +50,7 @@ class QueueConformance(Bench):
             assert work.do(work.store.inbox.blocked(consumer, [keyed, alone])) == {alone: "retrying"}
 
     def test_a_queue_stands_in_the_order_of_parking_byte_for_byte(self, work: Work, consumer: int) -> None:
-        """Fails: parked messages run out of order, or changed."""
+        """Fails: parked messages run out of order, or their content changes."""
         messages = [
             message("m3", body=bytes(range(256)), attempts=2, history='[{"attempt":1}]', reason="transient"),
             message("m1", body=None),
@@ -61,7 +61,7 @@ class QueueConformance(Bench):
         heads = work.do(work.store.inbox.heads(consumer, KEY, 10))
         positions = [position_of(head) for head in heads]
         assert positions == sorted(positions)
-        for head, given in zip(heads, messages, strict=True):
+        for head, original in zip(heads, messages, strict=True):
             same = (
                 "queue",
                 "source",
@@ -78,8 +78,8 @@ class QueueConformance(Bench):
                 "history",
                 "reason",
             )
-            assert [getattr(head, name) for name in same] == [getattr(given, name) for name in same]
-            assert head.record() == given.record()
+            assert [getattr(head, name) for name in same] == [getattr(original, name) for name in same]
+            assert head.record() == original.record()
         assert len(work.do(work.store.inbox.heads(consumer, KEY, 2))) == 2
 
     def test_a_key_is_leased_when_it_is_due_and_to_one_worker(
@@ -165,13 +165,13 @@ class QueueConformance(Bench):
         assert len(self.lease(work, consumer)) == 1
 
     def test_a_held_key_is_never_due(self, work: Work, consumer: int) -> None:
-        """Fails: a key that waits for an operator goes on by itself."""
+        """Fails: a key that waits for an operator is unblocked without one."""
         self.park(work, consumer, message("m1"), state="held")
         self.forward(work, 1_000_000)
         assert self.lease(work, consumer) == []
 
     def test_a_new_worker_wakes_keys_that_wait_for_a_schema(self, work: Work, consumer: int) -> None:
-        """Fails: messages of a newer version wait on after the workers were upgraded."""
+        """Fails: messages with a newer schema version stay parked after the workers were upgraded."""
         self.park(work, consumer, message("m1"), state="schema", delay_s=86_400)
         self.park(work, consumer, message("m2", queue=OTHER), state="held")
         work.do(work.store.inbox.wake_schema(consumer))
@@ -187,7 +187,7 @@ class QueueConformance(Bench):
     def test_a_key_is_not_freed_while_a_message_gets_behind_it(
         self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
-        """Fails: a message is parked and its key no longer waits, so that it never runs."""
+        """Fails: a message is parked just as its key is unblocked, so the message never runs."""
         inbox = work.store.inbox
         other = workers()
         self.park(work, consumer, message("m1"))
@@ -209,11 +209,11 @@ class QueueConformance(Bench):
             work.do(inbox.check_commit(None, admitted.transaction, last=True))
             work.connection.commit()
         assert freed.result() is False
-        assert [one.id for one in work.do(inbox.heads(consumer, KEY, 10))] == ["m2"]
+        assert [parked.id for parked in work.do(inbox.heads(consumer, KEY, 10))] == ["m2"]
 
     def test_a_former_lease_changes_nothing(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
-        """Fails: a worker that was taken for dead wakes up and ends the lease of its successor, and a third one runs the same
-        message beside it."""
+        """Fails: a worker that was presumed dead wakes up and ends its successor's lease, so a third worker runs the same
+        message at the same time."""
         inbox = work.store.inbox
         successor = workers()
         self.park(work, consumer, message("m1"))
@@ -233,33 +233,34 @@ class QueueConformance(Bench):
         inbox = work.store.inbox
         assert work.do(inbox.measure(consumer, 10)) == (0, 0, False)
         self.park(work, consumer, message("m1", body=bytes(1_000)), message("m2", body=None))
-        found = work.do(inbox.measure(consumer, 10))
-        assert found.messages == 2
-        assert 1_000 < found.bytes < 1_100
+        size = work.do(inbox.measure(consumer, 10))
+        assert size.messages == 2
+        assert 1_000 < size.bytes < 1_100
         assert work.do(inbox.measure(consumer, 1)).messages == 1
         work.do(inbox.set_full(consumer, True))
         assert work.do(inbox.measure(consumer, 10)).full
 
     def test_large_parked_messages_are_read_a_few_at_a_time(self, work: Work, consumer: int) -> None:
-        """Fails: parked messages fill the worker's memory. The one that goes beyond ``HEADS_BYTES_MAX`` is the last."""
+        """Fails: parked messages fill the worker's memory. A read must stop after the message that exceeds
+        ``HEADS_BYTES_MAX``."""
         body = bytes(HEADS_BYTES_MAX // 2 + 1)
         self.park(work, consumer, *(message(id, body=body) for id in ("m1", "m2", "m3")))
-        assert [one.id for one in work.do(work.store.inbox.heads(consumer, KEY, 10))] == ["m1", "m2"]
+        assert [head.id for head in work.do(work.store.inbox.heads(consumer, KEY, 10))] == ["m1", "m2"]
 
     # Dead letters
 
     def test_a_dead_letter_keeps_everything(self, work: Work, consumer: int) -> None:
-        """Fails: an operator cannot see or redrive what was given up, byte for byte."""
+        """Fails: an operator cannot see or redrive a dead letter with its exact original bytes."""
         inbox = work.store.inbox
-        given = message("m1", body=b"\x00\xff", attempts=3, reason="permanent", error="E", fingerprint="f", history="[1]")
+        failed = message("m1", body=b"\x00\xff", attempts=3, reason="permanent", error="E", fingerprint="f", history="[1]")
         with self.admitting(work, consumer, "m1"):
-            work.do(inbox.dead_letter(consumer, "team", [given]))
+            work.do(inbox.dead_letter(consumer, "team", [failed]))
         assert self.state(work, consumer, "m1") == "d"
         columns = "owner, state, reason, fingerprint, error, source, message_id, type, topic, attempts, history"
         rows = work.rows(f"select {columns} from {table(work.store, 'dead_letters')}")
         assert rows == [("team", "open", "permanent", "f", "E", "shop", "m1", "order.created", "orders", 3, "[1]")]
         ((body, headers),) = work.rows(f"select body, headers from {table(work.store, 'dead_letters')}")
-        assert (bytes(body), bytes(headers)) == (b"\x00\xff", given.headers)
+        assert (bytes(body), bytes(headers)) == (b"\x00\xff", failed.headers)
 
     def test_an_undecodable_record_is_dead_once_per_position(self, work: Work, consumer: int) -> None:
         """Fails: each delivery of one unreadable record makes another dead letter."""
@@ -272,7 +273,7 @@ class QueueConformance(Bench):
         assert work.count("dead_letters") == 2
 
     def test_a_conflict_leaves_what_was_processed_alone(self, work: Work, consumer: int) -> None:
-        """Fails: a second message under a used id makes the first one count as dead, and it runs again."""
+        """Fails: a second message with an id that is already used makes the first message count as dead, so it runs again."""
         self.process(work, consumer, "m1")
         for _ in range(2):
             with work.transaction():
@@ -281,7 +282,7 @@ class QueueConformance(Bench):
         assert work.count("dead_letters") == 1
 
     def test_a_redriven_message_that_dies_again_is_the_same_dead_letter(self, work: Work, consumer: int) -> None:
-        """Fails: one bad message becomes a dead letter more with each redrive."""
+        """Fails: each redrive of one bad message creates another dead letter."""
         inbox = work.store.inbox
         with self.admitting(work, consumer, "m1"):
             work.do(inbox.dead_letter(consumer, "", [message("m1", reason="permanent", attempts=5)]))

@@ -56,22 +56,22 @@ class RowConformance(Bench):
     def test_a_transaction_that_commits_late_is_published(
         self, work: Work, workers: Workers, relays: Relays, when: str
     ) -> None:
-        """Fails: an event is lost whenever its transaction commits after one that began later. Numbers are given before the
-        commit, so "all up to the highest number" may not be passed by, nor deleted."""
+        """Fails: an event is lost whenever its transaction commits after one that began later. Sequence numbers are assigned
+        before the commit, so the store must not skip or delete every row up to the highest published number."""
         relay = relays()
         late = workers()
         late.connection.begin()
         late.do(late.store.outbox.add([added("late")]))
         self.add(work, added("early", "18"))
-        found = relay.fetch()
+        published = relay.fetch()
         if when == "before the page is settled":
             late.connection.commit()
         assert relay.settle()
         if when == "after that":
             late.connection.commit()
         self.add(work, added("next", "18"))
-        found += relay.publish()
-        assert sorted(found) == ["early", "late", "next"]
+        published += relay.publish()
+        assert sorted(published) == ["early", "late", "next"]
         relay.restart()
         assert relay.publish() == []
 
@@ -154,8 +154,8 @@ class RowConformance(Bench):
 
     @concerns(many_writers=False)
     def test_a_transaction_that_writes_lets_no_other_write(self, work: Work, workers: Workers, relays: Relays) -> None:
-        """Fails: the dialect says ``many_writers=False``, but transactions do write side by side. Say True: the tests of late
-        commits concern this store."""
+        """Fails: the dialect declares ``many_writers=False``, but transactions do write concurrently. Declare True, so that the
+        tests of late commits run for this store."""
         second = workers()
         work.connection.begin()
         work.do(work.store.outbox.add([added("first")]))
@@ -179,9 +179,9 @@ class RowConformance(Bench):
         second = relays()
         keys = [str(n) for n in range(100)]
         self.add(work, *(added(key, key) for key in keys))
-        mine = [key for key in keys if first.lanes >> lane(key.encode()) & 1]
-        assert first.publish() == mine
-        assert second.publish() == [key for key in keys if key not in mine]
+        first_keys = [key for key in keys if first.lanes >> lane(key.encode()) & 1]
+        assert first.publish() == first_keys
+        assert second.publish() == [key for key in keys if key not in first_keys]
 
     def test_a_page_has_bounded_bytes(self, work: Work, relays: Relays) -> None:
         """Fails: large events fill the relay's memory. The event that goes beyond ``PAGE_BYTES`` is the last of its page, and a
@@ -234,7 +234,7 @@ class RowConformance(Bench):
 
 
 class LeaseConformance(Bench):
-    """Tests of registrations, lanes, and relays that were taken for dead."""
+    """Tests relay registrations, lane ownership, and the fencing of relays that were presumed dead."""
 
     def test_a_lane_has_one_relay(self, relays: Relays) -> None:
         """Fails: two relays publish the same keys, out of order."""
@@ -248,11 +248,11 @@ class LeaseConformance(Bench):
         """Fails: after a relay has started or ended, some keys have no relay until a lease runs out."""
         first = relays()
         second = relays()
-        mine = [0, 5, 63]
-        second.do(second.steps.leases.give_up(second.me, mine))
+        lanes = [0, 5, 63]
+        second.do(second.steps.leases.give_up(second.me, lanes))
         assert second.take() == [], "those of another relay stay"
-        first.do(first.steps.leases.give_up(first.me, mine))
-        assert sorted(second.take()) == mine
+        first.do(first.steps.leases.give_up(first.me, lanes))
+        assert sorted(second.take()) == lanes
         first.do(first.steps.leases.leave(first.me))
         assert len(second.take()) == LANES - 3
 
@@ -270,7 +270,7 @@ class LeaseConformance(Bench):
 
     @concerns()
     def test_a_lease_that_is_renewed_stays(self, work: Work, relays: Relays) -> None:
-        """Fails: relays that live lose their lanes again and again."""
+        """Fails: live relays lose their lanes again and again."""
         relay = relays(lanes=10)
         other = relays(lanes=0)
         for _ in range(2):
@@ -287,28 +287,29 @@ class LeaseConformance(Bench):
         assert not former.renew()
 
     def test_relays_see_one_another(self, relays: Relays) -> None:
-        """Fails: a relay whose process has died on the same machine is waited for."""
+        """Fails: a relay waits for the lease of another relay to expire, although that relay's process has died on the same
+        machine."""
         first = relays(lanes=0)
         second = relays(lanes=0)
         assert first.do(first.steps.leases.others(first.me)) == [(second.me, "here:1:1")]
 
     @concerns()
     def test_a_renewal_hides_no_lease_that_is_over(self, work: Work, relays: Relays) -> None:
-        """Fails: an idle relay never takes over from one that has died, or goes on after it was taken for dead."""
+        """Fails: an idle relay never takes over from a dead relay, or keeps working after it was presumed dead."""
         dead = relays(lanes=10)
         alive = relays(lanes=0)
-        found = alive.survey()
-        assert found is not None
-        assert (list(found.others), found.shares or alive.expire()) == ([(dead.me, "here:1:1")], (2, LANES - 10))
+        survey = alive.survey()
+        assert survey is not None
+        assert (list(survey.others), survey.shares or alive.expire()) == ([(dead.me, "here:1:1")], (2, LANES - 10))
         self.relay_leases_pass(work, RELAY_LEASE_S + 1)
-        found = alive.survey()
-        assert found is not None
-        assert (found.shares or alive.expire()) == (1, LANES)
+        survey = alive.survey()
+        assert survey is not None
+        assert (survey.shares or alive.expire()) == (1, LANES)
         assert dead.survey() is None
 
     def test_a_relay_that_was_taken_for_dead_changes_nothing(self, work: Work, relays: Relays) -> None:
-        """Fails: a relay that was frozen and wakes up marks events as published that its successor has not published, or moves
-        held events under it. Every statement must look for its own registration."""
+        """Fails: a frozen relay wakes up and marks events as published that its successor has not published, or changes held
+        events that now belong to the successor. Every statement must check that the relay is still registered."""
         zombie = relays()
         self.add(work, added("a"), added("b"), added("c", delay=timedelta(days=1)), added("d", "18"))
         assert zombie.fetch() == ["a", "b", "c", "d"]
@@ -345,8 +346,8 @@ class LeaseConformance(Bench):
 
     @concerns(many_writers=True)
     def test_a_step_of_a_relay_waits_for_its_takeover(self, work: Work, relays: Relays) -> None:
-        """Fails: a relay that is taken for dead at this very moment can still store something, since it looked for its
-        registration before that was deleted and wrote after it."""
+        """Fails: a relay can still write while it is being declared dead, because it checked its registration before the
+        deletion and wrote afterwards."""
         relay = relays()
         self.add(work, added("a"))
         assert relay.fetch() == ["a"]

@@ -21,7 +21,7 @@ def _due_in(hours: float) -> Instance:
 
 
 def _save(work: Work, consumer: int, key: str, instance: Instance) -> SagaRow:
-    """Inside. A new instance's id is ``id-KEY``."""
+    """Saves ``instance`` under ``key`` in the caller's transaction. A new instance gets the id ``id-KEY``."""
     [row] = work.do(sagas.lock_or_add(work.store.admin, consumer, {key: f"id-{key}"}))
     row.record.instance = instance
     work.do(sagas.save(work.store.admin, [row]))
@@ -72,7 +72,7 @@ class SagaConformance(Bench):
         self.park(work, consumer, *map(message, "cab"))
         first = work.do(sagas.read_parked(work.store.admin, consumer, None, 2))
         second = work.do(sagas.read_parked(work.store.admin, consumer, first[-1], 2))
-        assert [one.id for one in first + second] == ["a", "b", "c"]
+        assert [parked.id for parked in first + second] == ["a", "b", "c"]
 
     def test_open_and_stuck_instances_are_counted_and_listed(self, work: Work, consumer: int) -> None:
         """Fails: ``health``, ``sagas list`` or the dashboard hides an instance that needs a person."""
@@ -86,7 +86,7 @@ class SagaConformance(Bench):
         expected: dict[saga_rows.Selection, str] = {"all": "abc", "open": "bc", "stuck": "c"}
         for selection, keys in expected.items():
             listed = work.do(saga_phases.list_instances(admin, consumer, selection, b"", 10))
-            assert [one.key.decode() for one in listed] == _keys(work, consumer, selection) == list(keys)
+            assert [instance.key.decode() for instance in listed] == _keys(work, consumer, selection) == list(keys)
 
     def test_no_running_instance_is_erased_or_purged(self, work: Work, consumer: int) -> None:
         """Fails: the steps of an instance are never undone, or closed instances stay for ever."""

@@ -1,4 +1,4 @@
-"""Tests of the helpers behind which databases differ in their SQL. Part of ``StoreConformance``."""
+"""Tests of the helpers that hide differences between SQL dialects. Part of ``StoreConformance``."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def _stored(work: Work) -> dict[str, str]:
 
 
 class SqlTextConformance(Bench):
-    """Tests of what ``SqlTexts`` and ``AdminSteps`` give to the SQL that all stores share."""
+    """Tests the dialect-specific helpers of ``SqlTexts`` and ``AdminSteps`` on which the SQL shared by all stores is built."""
 
     def test_insert_new_returns_only_new_rows_and_changes_no_other(self, work: Work) -> None:
         """Fails: a copy of a message counts as new, or it ends the application's transaction."""
@@ -50,7 +50,7 @@ class SqlTextConformance(Bench):
         assert _stored(work) == {"a": "third", "b": "third"}
 
     def test_change_returning_returns_each_row_that_it_has_matched(self, work: Work) -> None:
-        """Fails: a worker takes a lease or a parked message for its own although another has it, or the reverse."""
+        """Fails: a worker believes that it owns a lease or a parked message although another worker does, or the reverse."""
 
         def changed(change: str, value: str) -> list[tuple[str, str]]:
             return sorted(work.do(work.store.admin.change_returning(change, returning="name, value", value=value)).rows)
@@ -67,13 +67,13 @@ class SqlTextConformance(Bench):
         """Fails: times, numbers or bodies are stored in another form than the one that is read."""
         values = {"text": "ž", "int": 7, "bigint": 2**62, "float": 0.1, "boolean": True, "blob": b"\x00\xff"}
         casts = ", ".join(f"cast(:a_{name} as {{type:{name}}})" for name in values)
-        found = work.rows(work.store.admin.write(f"select {casts}"), **{f"a_{name}": one for name, one in values.items()})
-        assert found == [tuple(values.values())]
+        rows = work.rows(work.store.admin.write(f"select {casts}"), **{f"a_{name}": value for name, value in values.items()})
+        assert rows == [tuple(values.values())]
 
     def test_contains_finds_a_part_and_knows_no_wildcards(self, work: Work) -> None:
         """Fails: a search finds the wrong dead letters, and an operator redrives or discards them."""
         admin = work.store.admin
         work.do(admin.insert_new(_INSERT, value="50% Off"))
         query = admin.write(f"select name from {{s}}.meta where name = 'a' and {admin.contains('value', 'part')}")
-        found = [part for part in ("50", "% O", "Off", "off", "5_", "5%f") if work.rows(query, part=part)]
-        assert found == ["50", "% O", "Off"]
+        matches = [part for part in ("50", "% O", "Off", "off", "5_", "5%f") if work.rows(query, part=part)]
+        assert matches == ["50", "% O", "Off"]

@@ -16,7 +16,7 @@ _HOUR_S = 3_600.0
 
 
 def _set(work: Work, name: str, after_s: float, *, id: str | None = None, latest_s: float | None = None) -> TimerSet:
-    """Inside. The event's id is the timer's name, unless ``id`` is given."""
+    """Sets a timer in the caller's transaction. The event's id is the timer's name, unless ``id`` is given."""
     return work.do(work.store.timers.set(name, added(id or name), TimerTimes(Moment(after_s), Moment(latest_s))))
 
 

@@ -30,17 +30,17 @@ def in_order(broker: Broker, headers: Headers) -> list[tuple[str, bytes]]:
 
 def log_of(broker: Broker, topic: str) -> list[Record]:
     """Returns all records of the topic, by partition."""
-    found: list[Record] = []
+    records: list[Record] = []
     for lag in broker.lag("conformance-unused", [topic]):
         offset = lag.low
         while batch := broker.read(topic, partition=lag.partition, offset=offset, max_records=500):
-            found += batch
+            records += batch
             offset = batch[-1].origin.offset + 1
-    return found
+    return records
 
 
 class LogSuite:
-    """Fixtures of every suite for brokers. A subclass must provide ``broker``."""
+    """Base class with the topic and group fixtures of the suites for log-based brokers. A subclass must provide ``broker``."""
 
     def trim(self, broker: Broker, topic: str, before: int) -> None:
         """Removes the records of partition 0 below ``before``, as the broker's retention would."""

@@ -1,4 +1,4 @@
-"""Finds the connections and files that were open before the check, and on which Python's guard would not see a write."""
+"""Finds the connections and files that were open before the check, and whose writes the Python guard would not see."""
 
 from __future__ import annotations
 
@@ -18,20 +18,26 @@ _LOGS = ("/dev/log", "/run/systemd/journal/")
 
 
 def unseen_descriptors() -> dict[int, Opened]:
-    """Leaves out Python's own files and network sockets, which logs and debuggers use, and copies of the standard streams."""
-    found = {}
+    """Returns the open connections and writable files whose writes the Python guard cannot see, by descriptor.
+
+    Python's own file objects and network sockets are left out, since logging and debuggers use them. So are duplicates of the
+    standard streams.
+    """
+    descriptors = {}
     streams = set()
     for descriptor in sorted(map(int, os.listdir("/proc/self/fd"))):
         with contextlib.suppress(OSError):  # it is closed again, or not connected
             if descriptor < _STANDARD:
                 streams.add(os.fstat(descriptor).st_ino)
             elif (opened := _describe(descriptor)) is not None and opened[0] not in streams:
-                found[descriptor] = opened
-    for one in gc.get_objects() if found else ():
-        is_file = type(one) is FileIO and not one.closed
-        if is_file or (issubclass(type(one), socket.socket) and one.fileno() >= 0 and one.family != socket.AF_UNIX):
-            found.pop(one.fileno(), None)
-    return found
+                descriptors[descriptor] = opened
+    for candidate in gc.get_objects() if descriptors else ():
+        is_file = type(candidate) is FileIO and not candidate.closed
+        if is_file or (
+            issubclass(type(candidate), socket.socket) and candidate.fileno() >= 0 and candidate.family != socket.AF_UNIX
+        ):
+            descriptors.pop(candidate.fileno(), None)
+    return descriptors
 
 
 def _describe(descriptor: int) -> Opened | None:
@@ -46,7 +52,7 @@ def _describe(descriptor: int) -> Opened | None:
 
 
 def _peer(descriptor: int) -> str:
-    """Returns the address to which a socket is connected. That of a pair of sockets is empty."""
+    """Returns the peer address of a socket. It is empty for one end of a socket pair."""
     default_s = socket.getdefaulttimeout()
     socket.setdefaulttimeout(None)  # else the copy would make the original non-blocking
     try:

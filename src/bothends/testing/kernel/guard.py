@@ -1,4 +1,5 @@
-"""The guarded process's side of the kernel's guard: starts it, tells it what Python's guard allows, and reads its refusals."""
+"""The part of the seccomp sandbox that runs in the guarded process: it starts the supervisor, tells it what the Python guard
+allows, and reads the refused system calls."""
 
 from __future__ import annotations
 
@@ -37,11 +38,12 @@ _ADVICE = (
 _TEMPORARY_FOLDERS = ("/tmp", "/var/tmp", "/usr/tmp")
 """Where C libraries keep temporary files, besides the folder of ``tempfile``."""
 _SQLITE_ENDINGS = (b"-wal", b"-shm", b"", b"-journal")
-"""The files of an SQLite database. A reader writes the first two."""
+"""The suffixes of an SQLite database's files. Even a read-only connection writes the first two."""
 _KNOWN_THREADS = ("rdk:", "ZMQbg/", "grpc", "event_engine")
-"""Threads of Kafka's, ZeroMQ's and gRPC's clients. They reconnect by themselves, and Python's guard sees a handler's calls."""
+"""Name prefixes of the threads of the Kafka, ZeroMQ and gRPC clients. These threads reconnect on their own, and the Python
+guard already sees a handler's calls to the clients."""
 _DESCRIPTORS_MAX = 1_000
-"""A filter has 4,096 instructions at most."""
+"""The most open descriptors that can be watched, since a seccomp filter is limited to 4,096 instructions."""
 _PIPE_BYTES = 1 << 16
 _NAMES_MAX = 2
 _KEPT_MAX = 100
@@ -52,7 +54,8 @@ _FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A system call that the kernel has refused. ``stack`` begins with the innermost line, and is empty for a thread of C."""
+    """A system call that the sandbox has refused. ``stack`` starts with the innermost frame, and is empty for a native
+    thread."""
 
     action: Action
     text: str
@@ -72,26 +75,32 @@ class Refusal:
 
 
 class KernelGuard:
-    """Does nothing until ``start``. Its descriptors are never closed: the supervisor ends when they are."""
+    """A seccomp sandbox that blocks the side effects that the Python guard cannot see, such as those of C libraries.
+
+    It does nothing until ``start``. Its descriptors stay open, because closing them ends the supervisor process.
+    """
 
     def __init__(self) -> None:
         self.reason = "rehearse=True adds the kernel's guard"
-        """Why it is not in force. Empty if it is."""
+        """Why the sandbox is not active. Empty if it is active."""
         self._supervisor = 0
         self._control: int | None = None
         self._refusals = -1
         self._report: Callable[[list[Attempt]], None] = lambda _: None
         self._background: set[int] = set()
-        """Older threads that are taken to work for themselves. An unknown thread of C may work for a handler."""
+        """Threads that existed before the sandbox and are assumed to be unrelated to handlers. An unknown native thread is not
+        included, since it may work for a handler."""
         self._late: list[Attempt] = []
         self._repeated: list[Refusal] = []
         self._kept: list[Refusal] | None = None
         self._exemptions = threading.local()
 
     def start(self, pipe: tuple[int, int] | None = None, report: Callable[[list[Attempt]], None] | None = None) -> None:
-        """Guards this process for the rest of its life, or sets ``reason``. Call it after the user's code is imported.
+        """Sandboxes this process for the rest of its life, or sets ``reason`` if that is impossible. Call it after the user's
+        code is imported.
 
-        ``pipe`` is a non-blocking pipe for the refusals. ``report`` gets them, or none, after each handler and run.
+        ``pipe`` is a non-blocking pipe for the refusals. ``report`` is called with the list of refusals, which may be empty,
+        after each handler and run.
         """
         if self._control is not None:
             return
@@ -105,21 +114,22 @@ class KernelGuard:
             self.reason = f"the kernel's guard cannot start: {error}"
 
     def stop(self) -> None:
-        """Ends the supervisor and waits for it. The process must exit next, since all calls that the filter holds now fail."""
+        """Stops the supervisor and waits for it. The process must exit next, since every filtered system call now fails."""
         if self._control is not None:
             os.close(self._control)
             os.waitpid(self._supervisor, 0)
 
     @contextmanager
     def beneath(self, guard: OutsideGuard) -> Iterator[None]:
-        """Refuses within the block what ``guard`` does not see, and notes that as its attempts."""
+        """Within the block, refuses the side effects that ``guard`` does not see, and records them in ``guard.attempts``."""
         if self._control is None:
             yield
             return
         guard.on_allowed = partial(self._allow, guard)
         guard.collect = partial(self._collect, guard)
         with replacing() as put:
-            put(_socket, "getaddrinfo", self.exempting(_socket.getaddrinfo))  # Python's guard hears it
+            # the Python guard checks it through the audit hook
+            put(_socket, "getaddrinfo", self.exempting(_socket.getaddrinfo))
             for name in ("gethostbyname", "gethostbyname_ex", "gethostbyaddr"):
                 put(socket, name, self._exempting_own_name(getattr(socket, name)))
             self._send("begin")
@@ -141,12 +151,14 @@ class KernelGuard:
             "calls": seccomp.calls(),
             "tgkill": seccomp.tgkill_number(),
             "descriptors": descriptors,
-            "temporary_folders": {os.fsencode(os.path.realpath(one)) for one in (tempfile.gettempdir(), *_TEMPORARY_FOLDERS)},
+            "temporary_folders": {
+                os.fsencode(os.path.realpath(folder)) for folder in (tempfile.gettempdir(), *_TEMPORARY_FOLDERS)
+            },
         }
-        control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        control, supervisor_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with control:
-            with theirs:
-                self._supervisor = _start_supervisor(theirs, pipe[1])
+            with supervisor_end:
+                self._supervisor = _start_supervisor(supervisor_end, pipe[1])
             control.setblocking(True)  # whatever the user's default timeout
             control.send(marshal.dumps(setup))
             if (answer := control.recv(_PIPE_BYTES).decode()) != "ready":
@@ -157,7 +169,8 @@ class KernelGuard:
             try:
                 socket.send_fds(control, [b"."], [listener])
             finally:
-                os.close(listener)  # so that held calls fail if the supervisor is killed, and do not wait for ever
+                # If the supervisor is killed, suspended calls then fail instead of waiting for ever.
+                os.close(listener)
             self._control = control.detach()
         faulthandler.register(signal.SIGURG, pipe[1], all_threads=False)
         self._refusals = pipe[0]
@@ -175,22 +188,27 @@ class KernelGuard:
     # What is allowed
 
     def _allow(self, guard: OutsideGuard, event: str, paths: tuple[object, ...]) -> None:
-        """Passes on the paths of an audit event that Python's guard has allowed."""
-        given = [os.fsencode(path)[:_PATH_MAX] for path in paths[:_NAMES_MAX] if isinstance(path, str | bytes | os.PathLike)]
-        if not given:
+        """Tells the supervisor to allow the paths of an audit event that the Python guard has allowed."""
+        encoded_paths = [
+            os.fsencode(path)[:_PATH_MAX] for path in paths[:_NAMES_MAX] if isinstance(path, str | bytes | os.PathLike)
+        ]
+        if not encoded_paths:
             return
         if event.startswith("tempfile."):
-            if guard.is_temporary(os.fsdecode(path := os.path.realpath(given[0]))):
+            if guard.is_temporary(os.fsdecode(path := os.path.realpath(encoded_paths[0]))):
                 self._send("own", [path])
         elif event != "sqlite3.connect":
-            self._send("seen", given)
-        elif b"mode=memory" not in given[0] and (file := sqlite_file(os.fsdecode(given[0]))) not in ("", ":memory:"):
+            self._send("seen", encoded_paths)
+        elif b"mode=memory" not in encoded_paths[0] and (file := sqlite_file(os.fsdecode(encoded_paths[0]))) not in (
+            "",
+            ":memory:",
+        ):
             path = os.fsencode(os.path.realpath(file))
-            self._send("own", [path + ending for ending in _SQLITE_ENDINGS[: 2 if b"mode=ro" in given[0] else None]])
+            self._send("own", [path + ending for ending in _SQLITE_ENDINGS[: 2 if b"mode=ro" in encoded_paths[0] else None]])
 
     @contextmanager
     def exempt(self) -> Iterator[None]:
-        """Allows this thread everything within the block, such as a connection to the scratch database."""
+        """Exempts the current thread from the sandbox within the block, for example to connect to the scratch database."""
         if getattr(self._exemptions, "is_exempt", False):
             yield
             return
@@ -211,7 +229,8 @@ class KernelGuard:
 
     @types.coroutine
     def exempt_steps(self, steps: Coroutine[Any, Any, T] | Generator[Any, Any, T]) -> Generator[Any, Any, T]:
-        """Exempts a coroutine or a generator while it runs, and not what its thread does in between."""
+        """Exempts a coroutine or generator from the sandbox while it runs, but not what its thread does while it is
+        suspended."""
         resume: Callable[[Any], Any] = steps.send
         value: object = None
         while True:
@@ -227,14 +246,16 @@ class KernelGuard:
                 resume, value = steps.throw, error
 
     def _exempting_own_name(self, look_up: Callable[[str], T]) -> Callable[[str], T]:
-        """Every mail has the machine's full name in its ``Message-ID``."""
+        """Wraps a DNS lookup function so that looking up this machine's own name is allowed. Every email needs that name for
+        its ``Message-ID``."""
         return lambda name: (self.exempting(look_up) if name == socket.gethostname() else look_up)(name)
 
     # What is refused
 
     @contextmanager
     def passing_on(self) -> Iterator[None]:
-        """Gives the block's refusals to the next guard too. A client that was refused in a trial run may not try again."""
+        """Keeps the refusals from this block and reports them again to the next guard. A client that was refused in a trial run
+        may not try again, so the next run would otherwise miss it."""
         self._kept = []
         try:
             yield
@@ -256,7 +277,7 @@ class KernelGuard:
         return attempts
 
     def take_late(self) -> list[Attempt]:
-        """Returns what was refused since the last run, as in finalizers of what the runs have left."""
+        """Returns the refusals since the last run ended, for example from finalizers of objects that the runs left behind."""
         refusals = read_refusals(self._refusals) if self._control is not None else []
         late, self._late = self._late, []
         return late + [refusal.as_attempt() for refusal in refusals if not self._is_unrelated(refusal)]
@@ -266,11 +287,12 @@ class KernelGuard:
 
 
 KERNEL = KernelGuard()
-"""There is one, since a process can have only one such filter."""
+"""The only instance, since a process can install only one seccomp filter with a supervisor."""
 
 
 def _start_supervisor(rules: socket.socket, refusals: int) -> int:
-    """Returns its process id. ``posix_spawn`` runs no fork handlers of libraries."""
+    """Starts the supervisor process and returns its id. Uses ``posix_spawn``, which does not run the fork handlers of
+    libraries."""
     rules.setblocking(True)
     command = [sys.executable, "-I", "-S", str(Path(__file__).with_name("supervisor.py"))]
     streams = [(os.POSIX_SPAWN_DUP2, rules.fileno(), 0), (os.POSIX_SPAWN_DUP2, refusals, 1)]
@@ -288,12 +310,12 @@ def _background_threads() -> Iterator[int]:
 
 
 def read_refusals(pipe: int) -> list[Refusal]:
-    """Takes the refusals that wait in the pipe."""
+    """Reads and parses the refusals that the supervisor has written to ``pipe``, without blocking."""
     try:
         text = os.read(pipe, _PIPE_BYTES).decode("ascii", "replace")
     except BlockingIOError:
         return []
-    return [_parse(*found) for found in _REFUSAL.findall(text)]
+    return [_parse(*groups) for groups in _REFUSAL.findall(text)]
 
 
 def _parse(verb: str, thread: str, hexadecimal: str, stack: str) -> Refusal:
@@ -313,5 +335,5 @@ def _parse(verb: str, thread: str, hexadecimal: str, stack: str) -> Refusal:
 def _unescape(text: str) -> str:
     """Undoes the escapes of ``faulthandler``, which writes only ASCII."""
     return re.sub(
-        r"\\(?:x([0-9a-f]{2})|u([0-9a-f]{4})|U(000[0-9a-f]{5}))", lambda found: chr(int("".join(found.groups("")), 16)), text
+        r"\\(?:x([0-9a-f]{2})|u([0-9a-f]{4})|U(000[0-9a-f]{5}))", lambda match: chr(int("".join(match.groups("")), 16)), text
     ).strip()

@@ -1,6 +1,7 @@
-"""Installs a seccomp filter that holds every system call with an effect outside the process, until a supervisor has answered.
+"""Installs a seccomp filter that suspends every system call with an effect outside the process until a supervisor decides on
+it.
 
-The filter applies to all threads and future children, and cannot be removed. It needs Linux 5.7, and no privilege.
+The filter applies to all threads and future children, and cannot be removed. It needs Linux 5.7, and no privileges.
 """
 
 from __future__ import annotations
@@ -17,15 +18,18 @@ __all__ = ["Unavailable", "calls", "check_platform", "install", "let_read", "tgk
 
 
 class Unavailable(Exception):
-    """The kernel cannot guard this process. The message says why."""
+    """The seccomp sandbox cannot be used in this process. The message says why."""
 
 
 class _Call(NamedTuple):
+    """A system call that the filter intercepts: its number on each architecture, its kind, and where its path arguments are."""
+
     x86_64: int
     aarch64: int | None
     kind: Literal["connect", "send", "message", "write", "run", "open", "mkdir", "change", "hidden"]
     paths: tuple[tuple[int | None, int], ...] = ()
-    """The positions of a folder's descriptor and of a path among the arguments. The flags of ``open`` follow its path."""
+    """For each path, the argument positions of its directory descriptor and of the path. The flags of ``open`` follow its
+    path."""
 
 
 _PATH = ((None, 0),)
@@ -73,7 +77,8 @@ _CALLS = {
     "utimensat": _Call(280, 88, "change", _PATH_AT),
     "setxattr": _Call(188, 5, "change", _PATH),
     "removexattr": _Call(197, 14, "change", _PATH),
-    # A filter cannot see what these do. They seem not to exist, as on older kernels, so libraries use the calls above.
+    # A filter cannot inspect what these calls do. They fail with ENOSYS, as on older kernels, so libraries fall back to the
+    # calls above.
     "io_uring_setup": _Call(425, 425, "hidden"),
     "io_uring_enter": _Call(426, 426, "hidden"),
     "openat2": _Call(437, 437, "hidden"),
@@ -81,6 +86,8 @@ _CALLS = {
 
 
 class _Machine(NamedTuple):
+    """The architecture-specific constants that the filter needs: the audit architecture id and two system call numbers."""
+
     audit_arch: int
     seccomp: int
     tgkill: int
@@ -112,11 +119,12 @@ _ARGUMENTS = 16
 _WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 
 _Instruction = tuple[int, int, int, int]
-"""The operation, how many instructions to skip if its condition holds, how many if not, and its operand."""
+"""A BPF instruction: the operation, how many instructions to skip if its condition is true, how many if false, and its
+operand."""
 
 
 def check_platform() -> None:
-    """Raises Unavailable on a system that has no such filter."""
+    """Raises ``Unavailable`` unless this is a 64-bit Python on Linux with a supported architecture."""
     if sys.platform != "linux":
         raise Unavailable("the kernel's guard needs Linux")
     if os.uname().machine not in _MACHINES or sys.maxsize < 2**32:
@@ -134,19 +142,24 @@ def tgkill_number() -> int:
 
 
 def let_read(supervisor: int) -> None:
-    """Lets a child read this process's memory, which Yama forbids by default. Without Yama the call fails, and is needless."""
+    """Allows the supervisor, a child process, to read this process's memory, which Yama forbids by default. Without Yama the
+    call fails, and is not needed."""
     ctypes.CDLL(None).prctl(_PR_SET_PTRACER, *map(ctypes.c_ulong, (supervisor, 0, 0, 0)))
 
 
 def install(descriptors: Sequence[int], control: int) -> int:
-    """Returns the descriptor on which the held calls arrive. Raises Unavailable.
+    """Installs the seccomp filter, and returns the listener descriptor on which suspended system calls arrive. Raises
+    ``Unavailable`` if the kernel refuses.
 
-    Writes are held only on ``descriptors``. Messages on the socket ``control`` are not, so that the result can be handed over.
+    Writes are only intercepted on ``descriptors``. Messages on the socket ``control`` are not intercepted, so that the listener
+    can be sent to the supervisor.
     """
-    instructions = [struct.pack("HBBI", *one) for one in _program(descriptors, control)]
+    instructions = [struct.pack("HBBI", *instruction) for instruction in _program(descriptors, control)]
     code = ctypes.create_string_buffer(b"".join(instructions))
     program = struct.pack("HP", len(instructions), ctypes.addressof(code))
-    libc = ctypes.PyDLL(None, use_errno=True)  # keeps the GIL: a thread that is held with it would block the handover
+    # PyDLL keeps the GIL. Otherwise another thread could take it, be suspended by the filter, and block the handover of the
+    # listener.
+    libc = ctypes.PyDLL(None, use_errno=True)
     libc.prctl(_PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     number = _MACHINES[os.uname().machine].seccomp
     for newer in (_WAIT_KILLABLE_RECV, 0):  # since Linux 5.19: signals do not interrupt a call that is being decided
@@ -167,12 +180,14 @@ def _program(descriptors: Sequence[int], control: int) -> list[_Instruction]:
         program += [(_IF_EQUAL, 0, len(body), number), *body]
     program.append(_return(_ALLOW))
     end = len(program)
-    program = [(_JUMP, 0, 0, end - at - 1) if one[0] == _JUMP else one for at, one in enumerate(program)]
+    program = [
+        (_JUMP, 0, 0, end - at - 1) if instruction[0] == _JUMP else instruction for at, instruction in enumerate(program)
+    ]
     return [*program, *_hold_descriptors(descriptors)]
 
 
 def _body(kind: str, paths: tuple[tuple[int | None, int], ...], control: int) -> list[_Instruction]:
-    """Returns what the filter does with one system call. A jump leads to ``_hold_descriptors``."""
+    """Returns the BPF instructions for one system call. A jump instruction leads to those of ``_hold_descriptors``."""
     to_descriptors = (_JUMP, 0, 0, 0)
     match kind:
         case "hidden":
@@ -181,7 +196,7 @@ def _body(kind: str, paths: tuple[tuple[int | None, int], ...], control: int) ->
             return [_load_argument(paths[0][1] + 1), (_IF_ANY_BIT, 0, 1, _WRITING), _return(_NOTIFY), _return(_ALLOW)]
         case "message":
             return [_load_argument(0), (_IF_EQUAL, 0, 1, control), _return(_ALLOW), _return(_NOTIFY)]
-        case "send":  # an address has a length
+        case "send":  # a nonzero address length means that the call names a destination
             return [_load_argument(5), (_IF_EQUAL, 1, 0, 0), _return(_NOTIFY), to_descriptors]
         case "write":
             return [to_descriptors]
@@ -197,7 +212,7 @@ def _hold_descriptors(descriptors: Sequence[int]) -> Iterator[_Instruction]:
 
 
 def _load_argument(position: int) -> _Instruction:
-    """Loads the lower half of an argument."""
+    """Returns the BPF instruction that loads the lower 32 bits of a system call's argument."""
     return _LOAD, 0, 0, _ARGUMENTS + 8 * position
 
 

@@ -1,10 +1,12 @@
-"""The process that answers the system calls that the filter holds. It ends with the guarded process, its parent.
+"""The process that allows or refuses the system calls that the seccomp filter suspends. It ends with its parent, the guarded
+process.
 
-A thread would not do, since a held call may own the GIL. This file runs as a script without ``site``, so it imports nothing of
-bothends. It guards against accidents: a program that changes a call's arguments while they are read gets past it.
+A thread would not work, since the suspended call may hold the GIL. This file runs as a script without ``site``, so it imports
+nothing from bothends. It only protects against accidents: a program that changes a call's arguments while they are read gets
+past it.
 
-The guarded process sends rules on standard input, always before the calls that they are for. Each refusal is a line on standard
-output. SIGURG then makes the refused thread write its stack into the same pipe.
+The guarded process sends rules on standard input, always before the calls that they apply to. Each refusal is a line on
+standard output. SIGURG then makes the refused thread write its stack into the same pipe.
 """
 
 from __future__ import annotations
@@ -41,26 +43,30 @@ _AT_FDCWD = -100
 _PATH_MAX = 4096
 _ADDRESS_MAX = 128
 _SHOWN_MAX = 1000
-"""Bytes of a path in a refusal. A line below ``PIPE_BUF`` is written whole or not at all."""
+"""The most bytes of a path that a refusal includes. This keeps the line below ``PIPE_BUF``, so it is written atomically."""
 _MESSAGE_MAX = 1 << 16
 _NO_FILES = (b"/dev/", b"/proc/")
 _HARMLESS_SOCKETS = (b"/dev/log", b"/run/systemd/journal/", b"/run/systemd/userdb/", b"/var/lib/sss/pipes/nss")
-"""System logs, and daemons that know the machine's users."""
+"""Sockets that may be used: those of system logs and of daemons that look up user accounts."""
 _NAME_CACHE = b"/var/run/nscd/socket"
-"""The C library tries it before each lookup, and then goes on by itself. So it is refused, but not reported."""
+"""The name service cache's socket. The C library tries it before each lookup and works without it, so it is refused but not
+reported."""
 
 
 class _Refusal(NamedTuple):
+    """The supervisor's decision to refuse a system call, with the details to report."""
+
     verb: str
     """``call``, ``change`` or ``run``."""
     place: bytes = b""
     """The address or path, if it can be read."""
     connection: int | None = None
-    """The descriptor of a connection from before the check."""
+    """The call's descriptor, if it is a connection that was opened before the check."""
 
 
 class _Thread:
-    """A thread whose system call is held. Its methods raise OSError if it cannot be read."""
+    """A thread that is suspended in a system call. Its methods read the call's arguments from the thread's memory, and raise
+    OSError if that fails."""
 
     def __init__(self, tid: int, arguments: list[int]) -> None:
         self.tid = tid
@@ -99,23 +105,27 @@ class _Thread:
 
 
 class _Rules:
-    """Decides about system calls. From the first check on, no thread can send: a library may retry, or flush at exit."""
+    """Decides which system calls to allow. Once the first check has started, network sends stay blocked even between checks,
+    since a library may retry a send or flush at exit."""
 
     def __init__(self, descriptors: dict[int, tuple[int, str, bytes]], temporary_folders: set[bytes], main_thread: int) -> None:
         self._descriptors = descriptors
-        """What was open before the check: its inode, and the refusal."""
+        """The descriptors that were open before the check, each with its inode and the verb and target to report for a
+        write."""
         self.dead_inode = 0
-        """That of the socket which replaces a refused connection."""
+        """The inode of the dead socket that replaces a refused connection."""
         self._temporary_folders = temporary_folders
         self._between_checks: int | None = main_thread
-        """The thread that does the checks, while none runs. Files may be written then, such as reports."""
+        """The id of the thread that runs the checks, or None during a check. Between checks, files such as reports may be
+        written."""
         self._importing: int | None = main_thread
-        """That thread before the first check. It may still import modules, which may do anything."""
+        """The id of the main thread until the first check starts. It is unrestricted, since it may still be importing
+        modules."""
         self._exempt: set[int] = set()
         self._own: set[bytes] = set()
-        """Files and folders of the check's own."""
+        """Files and directories that the check itself created or owns, and that may be written."""
         self._seen: dict[int, list[bytes]] = {}
-        """The paths that Python's guard has allowed last in each thread, as they were given."""
+        """For each thread, the paths that the Python guard allowed most recently, exactly as they were passed."""
 
     def take(self, verb: str, tid: int, values: list[bytes]) -> None:
         match verb:
@@ -159,10 +169,10 @@ class _Rules:
         return None
 
     def _of_path(self, thread: _Thread, kind: str, folder_position: int | None, position: int) -> _Refusal | None:
-        given = thread.text(position)
-        if not given or given in self._seen.get(thread.tid, ()):
+        raw_path = thread.text(position)
+        if not raw_path or raw_path in self._seen.get(thread.tid, ()):
             return None
-        path = thread.absolute(given, folder_position)
+        path = thread.absolute(raw_path, folder_position)
         if path in self._own or os.path.normpath(path).startswith(_NO_FILES):
             return None
         path = os.path.realpath(path)
@@ -197,6 +207,8 @@ def _of_destination(thread: _Thread, destination: bytes) -> _Refusal | None:
 
 
 class _Supervisor:
+    """The supervisor's main loop: receives suspended system calls from the kernel, and allows or refuses each by the rules."""
+
     def __init__(self, control: socket.socket, listener: int, setup: dict[str, Any]) -> None:
         self._control = control
         self._listener = listener
@@ -209,7 +221,8 @@ class _Supervisor:
         self._rules.dead_inode = os.fstat(self._dead.fileno()).st_ino
         self._libc = ctypes.CDLL(None)
         self._interrupted: set[int] = set()
-        """Threads whose refused call the signal has interrupted, as before Linux 5.19. They make that call again."""
+        """Threads whose refused call was interrupted by the SIGURG signal, as happens before Linux 5.19. They repeat the call,
+        which must not be reported twice."""
 
     def serve(self) -> None:
         with contextlib.suppress(OSError):  # since Linux 6.6: both processes stay on one core
@@ -231,7 +244,7 @@ class _Supervisor:
         return notification if self._ask_kernel(_RECEIVE, notification) else None
 
     def _take_rules(self) -> bool:
-        """Returns False if the guarded process has ended."""
+        """Applies the rule messages that the guarded process has sent. Returns False if that process has ended."""
         try:
             while message := self._control.recv(_MESSAGE_MAX):
                 self._rules.take(*marshal.loads(message))
@@ -245,7 +258,8 @@ class _Supervisor:
         if refusal is None:
             self._ask_kernel(_SEND, bytearray(_RESPONSE.pack(identity, 0, 0, _CONTINUE)))
             return
-        if not self._ask_kernel(_IS_VALID, notification):  # the thread has gone on, so what was read means nothing
+        # The thread is no longer suspended, so the memory that was read may have changed.
+        if not self._ask_kernel(_IS_VALID, notification):
             return
         if refusal.connection is not None:
             self._cut(identity, refusal.connection)
@@ -256,8 +270,8 @@ class _Supervisor:
             self._interrupted.discard(tid)
 
     def _cut(self, identity: int, connection: int) -> None:
-        """Puts a closed connection in its place, since a client such as libpq waits for an answer even if its write failed.
-        Other processes keep theirs."""
+        """Replaces the descriptor ``connection`` in the guarded process with a closed socket, since a client such as libpq
+        waits for a response even if its write failed. Other processes keep their copy of the connection."""
         request = _DESCRIPTOR.pack(identity, _AT_THIS_NUMBER, self._dead.fileno(), connection, os.O_CLOEXEC)
         with contextlib.suppress(OSError):  # the call is no longer held, or Linux is older than 5.9
             fcntl.ioctl(self._listener, _ADD_DESCRIPTOR, bytearray(request))
@@ -268,7 +282,8 @@ class _Supervisor:
         self._libc.syscall(*map(ctypes.c_long, (self._tgkill, self._process, tid, signal.SIGURG)))
 
     def _ask_kernel(self, request: int, buffer: bytearray) -> bool:
-        """Returns False if the call is no longer held, since a signal has come or its thread has ended."""
+        """Sends an ioctl to the seccomp listener. Returns False if the system call is no longer suspended, because a signal has
+        arrived or its thread has ended."""
         try:
             fcntl.ioctl(self._listener, request, buffer)
         except (FileNotFoundError, InterruptedError):
@@ -278,7 +293,8 @@ class _Supervisor:
 
 def main() -> None:
     for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(ending, signal.SIG_IGN)  # the guarded process needs answers to drop its scratch database
+        # Keep running: the guarded process needs its system calls answered to drop its scratch database.
+        signal.signal(ending, signal.SIG_IGN)
     with socket.socket(fileno=0) as control, contextlib.suppress(ConnectionError):  # the guarded process has ended
         if not (message := control.recv(_MESSAGE_MAX << 4)):
             return
