@@ -1,4 +1,4 @@
-"""The command line. ``main`` loads little, so that a restarted supervisor starts its first child at once."""
+"""The command line. ``main`` imports few modules, so that a restarted supervisor starts its first child process at once."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from bothends.runtime.child_link import standing_by
 __all__ = ["main", "run"]
 
 _SUPERVISORS = {"relay", "work", "run"}
-"""Commands with children."""
+"""The commands that run a supervisor with child processes."""
 _CHILD = "bothends.runtime.child"
 
 

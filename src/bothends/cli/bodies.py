@@ -20,7 +20,7 @@ __all__ = ["check_readable", "in_editor", "read_body"]
 
 
 def check_readable(consumer: Consumer | None, record: Record, body: bytes | None) -> None:
-    """Raises WrongUse if the consumer could not decode ``record`` with this body."""
+    """Raises CliUsageError if the consumer could not decode ``record`` with this body."""
     from bothends.handling.transactions.delivery import problem_with
 
     if (problem := problem_with(consumer, record, body)) is not None:
@@ -30,10 +30,10 @@ def check_readable(consumer: Consumer | None, record: Record, body: bytes | None
 def read_body(path: Path) -> bytes:
     """Reads the new body from a file, or from stdin for ``-``."""
     if str(path) == "-":
-        return _body_in(sys.stdin.buffer)
+        return _read_checked_body(sys.stdin.buffer)
     try:
         with path.open("rb") as file:
-            return _body_in(file)
+            return _read_checked_body(file)
     except OSError as error:
         raise WrongUse(f"--body: {error}") from error
 
@@ -46,16 +46,17 @@ def in_editor(old: bytes) -> bytes:
     with tempfile.NamedTemporaryFile(suffix=".json", prefix="bothends-") as file:
         file.write(old)
         file.flush()
-        done = subprocess.run([*shlex.split(editor), file.name], check=False)
-        if done.returncode:
-            raise WrongUse(f"the editor ended with status {done.returncode}; nothing was changed")
+        editor_process = subprocess.run([*shlex.split(editor), file.name], check=False)
+        if editor_process.returncode:
+            raise WrongUse(f"the editor ended with status {editor_process.returncode}; nothing was changed")
         with open(file.name, "rb") as saved:
-            new = _body_in(saved, may_be_empty=not old.strip())
+            new = _read_checked_body(saved, may_be_empty=not old.strip())
     return old if new == old.removeprefix(BOM_UTF8) else new
 
 
-def _body_in(file: BinaryIO, *, may_be_empty: bool = False) -> bytes:
-    """Reads a body without the byte order mark that some editors write. Raises WrongUse if it is empty or too large."""
+def _read_checked_body(file: BinaryIO, *, may_be_empty: bool = False) -> bytes:
+    """Reads a message body without the byte order mark that some editors write. Raises CliUsageError if it is empty or too
+    large."""
     body = file.read(BODY_MAX + 1)
     if len(body) > BODY_MAX:
         raise WrongUse(f"the new body is larger than {BODY_MAX:,} bytes, so nothing was changed; give a smaller one")

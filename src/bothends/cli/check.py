@@ -1,4 +1,4 @@
-"""``check``: the crash explorer over a function, or over an application's cases."""
+"""``check``: runs the crash explorer on a function, or on an application's cases."""
 
 from __future__ import annotations
 
@@ -120,23 +120,23 @@ def check(
             )
         if repeat_is_new:
             raise output.WrongUse("--repeat-is-new is for a function, since no copy of a message is new; leave it out")
-        checks = _of_cases(name, cases or [], {**options, "database": database})
+        checks = _checks_for_cases(name, cases or [], {**options, "database": database})
     elif cases or database:
         raise output.WrongUse("a function starts from the database that it connects to; leave out --case and --database")
     else:
         options["repeat_is_new"] = repeat_is_new
         caller = names.caller(named, calls or [], user, within)
-        checks = [_of_function(caller, answers or [], names.afterwards(then, caller) if then else None, options)]
+        checks = [_check_for_function(caller, answers or [], names.afterwards(then, caller) if then else None, options)]
     reports: list[Report] = []
     if not options["rehearse"]:
         KERNEL.start()
     with ending_at_once(abandon_scratch, abandon_folders):
-        for one in checks:
+        for run_check in checks:
             with (
-                contextlib.redirect_stdout(io.TextIOWrapper(_Nowhere(), "utf-8", "replace")),
+                contextlib.redirect_stdout(io.TextIOWrapper(_DiscardingStream(), "utf-8", "replace")),
                 shown_on(_progress_stream(json), name),
             ):
-                reports.append(one())
+                reports.append(run_check())
             if not json:
                 output.say(as_text(reports[-1]))
     if named is not None and baseline is None and not json and any(finding.harms for finding in reports[0].findings):
@@ -148,12 +148,13 @@ def check(
 def _owns_process() -> bool:
     """Returns whether the process was started for this command, and not by a program that goes on, such as a test."""
     program = Path(getattr(sys.modules["__main__"], "__file__", None) or "")
-    is_ours = program.name == "bothends" or program.parts[-2:] == ("bothends", "__main__.py")
-    return is_ours or sys.argv[1:3] == ["bothends", "check"]  # manage.py
+    is_bothends = program.name == "bothends" or program.parts[-2:] == ("bothends", "__main__.py")
+    return is_bothends or sys.argv[1:3] == ["bothends", "check"]  # manage.py
 
 
 def _progress_stream(json: bool) -> TextIO:
-    """A script that reads JSON may join both streams, or take anything on stderr for an error."""
+    """Returns the stream for progress output. With ``--json`` and no terminal the output is discarded, because a script may
+    join stdout and stderr, or take anything on stderr for an error."""
     return io.StringIO() if json and not sys.stderr.isatty() else sys.stderr
 
 
@@ -163,7 +164,7 @@ def exit_status(reports: Sequence[Report]) -> int:
     return 0 if all(reports) else COULD_NOT_CHECK
 
 
-def _of_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[Callable[[], Report]]:
+def _checks_for_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[Callable[[], Report]]:
     from bothends.app import load
     from bothends.explorer.check_targets import cases_of
     from bothends.explorer.check_targets import check as explored
@@ -171,13 +172,13 @@ def _of_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[
 
     services = load(name).services
     checks: list[tuple[str, Callable[[], Report]]] = [
-        (one.name, partial(next, explored(name, services, [one], **options))) for one in cases_of(name, services)
+        (case.name, partial(next, explored(name, services, [case], **options))) for case in cases_of(name, services)
     ]
-    sagas = [one.saga for service in services for one in service.consumers.values() if one.saga is not None]
+    sagas = [consumer.saga for service in services for consumer in service.consumers.values() if consumer.saga is not None]
     return _chosen(checks + [(saga.name, partial(check_samples, saga)) for saga in sagas], names)
 
 
-def _of_function(
+def _check_for_function(
     caller: Caller, answers: Sequence[str], then: Callable[[], object] | None, options: dict[str, Any]
 ) -> Callable[[], Report]:
     from bothends.explorer.exploration import explore
@@ -186,20 +187,22 @@ def _of_function(
     return partial(explore, caller, then=then, stand_ins=given_answers(answers), **options)
 
 
-class _Nowhere(io.BytesIO):
+class _DiscardingStream(io.BytesIO):
+    """A binary stream that discards what is written to it. It replaces stdout while the checked code runs."""
+
     def write(self, data: Any, /) -> int:
         return len(data)
 
     def close(self) -> None:
-        """Stays open, since the code may have kept it."""
+        """Does nothing: the stream stays open, since the checked code may have kept a reference to it."""
 
 
-def _chosen(found: Sequence[tuple[str, Callable[[], Report]]], names: Sequence[str]) -> list[Callable[[], Report]]:
+def _chosen(checks: Sequence[tuple[str, Callable[[], Report]]], names: Sequence[str]) -> list[Callable[[], Report]]:
     """Returns the checks of the named cases and sagas, or all."""
-    there = dict(found)
-    if unknown := [name for name in names if name not in there]:
-        raise output.WrongUse(f"there is no case {unknown[0]!r}; there is {', '.join(there)}")
-    return [one for name, one in found if not names or name in names]
+    by_name = dict(checks)
+    if unknown := [name for name in names if name not in by_name]:
+        raise output.WrongUse(f"there is no case {unknown[0]!r}; there is {', '.join(by_name)}")
+    return [run_check for name, run_check in checks if not names or name in names]
 
 
 def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path | None, json: bool) -> None:

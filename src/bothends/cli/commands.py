@@ -23,7 +23,7 @@ __all__ = ["build", "execute"]
 EXIT_FAILED, EXIT_WRONG_USE, EXIT_INTERRUPTED = 1, 2, 130
 
 _EXTRA = re.compile(r"unexpected extra argument\S* \(([^\s)]+)")
-_LOOK_AT = {Blame.BROKER: "see that the broker is up, and that `bothends config` shows the right URL"}
+_DEFAULT_FIXES = {Blame.BROKER: "see that the broker is up, and that `bothends config` shows the right URL"}
 _RIGHTS = "see that `bothends config` shows the right user, and that the broker grants it this right"
 _COMMANDS = {
     "relay": "processes",
@@ -61,7 +61,7 @@ _GROUPS = {
 
 
 def build(arguments: Sequence[str] = ()) -> typer.Typer:
-    """Makes the command line. It imports only the command with which ``arguments`` begin, or all if they begin with none.
+    """Builds the Typer application. If ``arguments`` begin with a command's name, it imports only that command, otherwise all.
 
     A killed supervisor must be replaced quickly, and importing all commands takes long.
     """
@@ -101,7 +101,8 @@ def _options(
 
 
 def execute(arguments: list[str], early: list[SpareProcess]) -> int:
-    """Runs one command, and returns the exit status. A supervisor may use the processes ``early`` as its first children."""
+    """Runs one command, and returns the exit status. ``early`` are processes started in advance, which a supervisor may use as
+    its first children."""
     debug = "--debug" in arguments or bool(os.environ.get("BOTHENDS_DEBUG"))
     try:
         with only_json() if _prints_a_document(arguments) else nullcontext():
@@ -116,11 +117,11 @@ def execute(arguments: list[str], early: list[SpareProcess]) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     except Exception as error:
-        said = _wrong_use(error)
-        if said is None and debug:
+        usage_status = _print_usage_error(error)
+        if usage_status is None and debug:
             raise
         migrates = ("schema", "apply") in pairwise(arguments)
-        return _told(error, _app_in(arguments), migrates=migrates) if said is None else said
+        return _told(error, _app_in(arguments), migrates=migrates) if usage_status is None else usage_status
 
 
 def _program() -> str | None:
@@ -130,13 +131,15 @@ def _program() -> str | None:
 
 
 def _prints_a_document(arguments: Sequence[str]) -> bool:
-    verb = next((one for one in arguments if not one.startswith("-")), "")
+    verb = next((argument for argument in arguments if not argument.startswith("-")), "")
     return "--json" in arguments and "--help" not in arguments and verb not in ("relay", "work", "run", "demo")
 
 
 def _app_in(arguments: Sequence[str]) -> str | None:
     """Returns the application that the arguments name with ``--app``, or None."""
-    parts = [part for one in arguments for part in (one.split("=", 1) if one.startswith("--app=") else [one])]
+    parts = [
+        part for argument in arguments for part in (argument.split("=", 1) if argument.startswith("--app=") else [argument])
+    ]
     return next((value for name, value in pairwise(parts) if name == "--app"), None)
 
 
@@ -145,7 +148,7 @@ def _told(error: Exception, app: str | None, *, migrates: bool) -> int:
     if isinstance(error, BothendsError):
         what, fix = what_and_fix(str(error))
         denied = isinstance(error, PublishError) and error.reason == "denied"
-        complain(what, copyable(fix or (_RIGHTS if denied else _LOOK_AT.get(error.blame, "")), app))
+        complain(what, copyable(fix or (_RIGHTS if denied else _DEFAULT_FIXES.get(error.blame, "")), app))
         return EXIT_FAILED if error.blame in (Blame.DATABASE, Blame.BROKER, Blame.TOPIC) else EXIT_WRONG_USE
     from bothends.stores.faults import sqlstate_of
 
@@ -160,8 +163,11 @@ def _told(error: Exception, app: str | None, *, migrates: bool) -> int:
     return EXIT_FAILED
 
 
-def _wrong_use(error: Exception) -> int | None:
-    """Prints typer's message about wrong arguments. Depending on its version, its errors are click's or a copy of them."""
+def _print_usage_error(error: Exception) -> int | None:
+    """Prints typer's message about wrong arguments and returns the exit status, or returns None for any other error.
+
+    Depending on typer's version, its errors are click's or a copy of them, so they are recognised by class name.
+    """
     if not any(base.__name__ == "ClickException" for base in type(error).__mro__):
         return None
     context = getattr(error, "ctx", None)
@@ -170,12 +176,13 @@ def _wrong_use(error: Exception) -> int | None:
         print(message, file=sys.stderr)
     else:
         used = f"`{context.command_path if context else 'bothends'} --help` shows how it is used"
-        complain(message, _app_of(message, context) or used)
+        complain(message, _app_option_hint(message, context) or used)
     return EXIT_WRONG_USE
 
 
-def _app_of(message: str, context: Any) -> str | None:
-    """Makes the error for an application given as an argument to a command that expects ``--app``."""
+def _app_option_hint(message: str, context: Any) -> str | None:
+    """Returns the advice to use ``--app`` if the usage error is an extra argument to a command that has that option, otherwise
+    None."""
     extra = _EXTRA.search(message)
     parameters = context.command.params if context else []
     has_option = any("--app" in p.opts for p in parameters)

@@ -37,10 +37,10 @@ def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = Fa
     """List the consumers that have run: topics, first start, owner, whether they are paused, and the approximate number of
     processed messages. Workers add to that number each second, so a killed worker's last second is missing."""
     rows: list[dict[str, Any]] = []
-    with console(app_) as found:
-        names = [one.name for one in found.app.chosen(service)]
-        for database in found.databases(service):
-            rows += database.ask(operations.consumers(database.store.admin, names, found.prefixes(database, service)))
+    with console(app_) as app_console:
+        names = [declared.name for declared in app_console.app.chosen(service)]
+        for database in app_console.databases(service):
+            rows += database.ask(operations.consumers(database.store.admin, names, app_console.prefixes(database, service)))
     if json:
         as_json(rows)
     else:
@@ -59,7 +59,7 @@ def pause_(
     json: Json = False,
 ) -> None:
     """Stop taking new messages, on every worker, within a second or two. Messages that are being handled are finished."""
-    _set(consumer, True, app_, by, reason, yes, json)
+    _set_paused(consumer, True, app_, by, reason, yes, json)
 
 
 @app.command("resume")
@@ -72,7 +72,7 @@ def resume_(
     json: Json = False,
 ) -> None:
     """Let a paused consumer go on. If it waits for an unavailable system, try that now."""
-    _set(consumer, False, app_, by, reason, yes, json)
+    _set_paused(consumer, False, app_, by, reason, yes, json)
 
 
 @app.command("detach")
@@ -85,8 +85,8 @@ def detach_(
 ) -> None:
     """Declare that this database is a copy, made with its whole server or disk (a snapshot). Give the copy a group_prefix
     too: its consumers then have groups of their own, and take no events from the original."""
-    with console(app_) as found:
-        database, _ = found.place(None, service, "consumers detach")
+    with console(app_) as app_console:
+        database, _ = app_console.place(None, service, "consumers detach")
         ask(f"Is {mask(database.store.url)} a copy, whose original goes on?", yes)
         database.transact(lambda: operations.detach(database.store.admin, database.name, actor(by, reason)))
     say("detached; set group_prefix (BOTHENDS_GROUP_PREFIX) before you start workers")
@@ -112,18 +112,18 @@ def forget_(
 ) -> None:
     """Remove a consumer that the code no longer declares: inbox, parked messages, dead letters, records of effects, and its
     consumer group with the positions. Events that it emitted and the audit stay. Stop its workers first."""
-    with console(app_) as found:
-        service, row = operations.forgettable(found, consumer)
+    with console(app_) as app_console:
+        service, row = operations.forgettable(app_console, consumer)
         name, group = (consumer, consumer) if row is None else (row.name, row.group)
-        database = found.database(service)
-        queued = {} if row is None else left_behind(found, service, row, adopt=adopt)
-        owed = {} if row is None or unhandled else left_by(found, database, row, read_all(found.databases()))
+        database = app_console.database(service)
+        queued = {} if row is None else left_behind(app_console, service, row, adopt=adopt)
+        owed = {} if row is None or unhandled else left_by(app_console, database, row, read_all(app_console.databases()))
         counts = (
             {}
             if row is None
             else {
                 **database.ask(operations.belongings(database.store.admin, row.id)),
-                **operations.unread_retries(found, service, row),
+                **operations.unread_retries(app_console, service, row),
                 **(queued or {}),
             }
         )
@@ -134,7 +134,10 @@ def forget_(
         refusal = operations.unhandled_work(name, counts, owed) if counts and not unhandled else None
         if dry_run:
             report["refusal"] = refusal and hint(refusal)
-            as_json(with_capped(report) | {"dry_run": True}) if json else fields(report)
+            if json:
+                as_json(with_capped(report) | {"dry_run": True})
+            else:
+                fields(report)
             return
         if refusal:
             raise Refused(refusal)
@@ -142,22 +145,26 @@ def forget_(
         warning = "If code still calls inbox.add with this name, copies will take effect again. " if loop else ""
         warning += f"Note: {report['stays']}. " if queued is None else ""
         ask(f"{warning}Forget {name}" + "".join(f", {count} {kind}" for kind, count in counts.items() if count) + "?", yes)
-        # A job reads no topic, a loop's group would be the application's own, and a copy's group is the original's.
+        # Leave the broker alone in three cases: a job reads no topic, the group of an application's own consumer loop belongs
+        # to that application, and the group of a copied database belongs to the original.
         if row is None or (row.topics and queued is not None):
-            found.broker(service).forget(group)
-            forget_manifests(found.broker(service), group, () if row is None else row.topics)
+            app_console.broker(service).forget(group)
+            forget_manifests(app_console.broker(service), group, () if row is None else row.topics)
         if row is not None:
             database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
             purge_forgotten(database.connection, database.store.admin, purged=Purged())
     left = f"; {stays}" if queued is None else ""
-    as_json(with_capped(report)) if json else say(f"{name} is forgotten{left}")
+    if json:
+        as_json(with_capped(report))
+    else:
+        say(f"{name} is forgotten{left}")
 
 
-def _set(consumer: str, paused: bool, app_: str | None, by: str | None, reason: str, yes: bool, json: bool) -> None:
+def _set_paused(consumer: str, paused: bool, app_: str | None, by: str | None, reason: str, yes: bool, json: bool) -> None:
     verb = "pause" if paused else "resume"
-    with console(app_) as found:
-        service, name = operations.of_worker(found, consumer)
-        database = found.database(service)
+    with console(app_) as app_console:
+        service, name = operations.of_worker(app_console, consumer)
+        database = app_console.database(service)
         ask(f"{verb} {name}?", yes)
         changed = database.transact(lambda: operations.set_paused(database.store.admin, name, paused, actor(by, reason)))
     if json:
@@ -182,20 +189,20 @@ def reset_(
     """Set the position from which a consumer goes on. Stop its workers first. Messages that its inbox has are not handled
     again: they are dropped as copies."""
     start = resets.target(to)
-    with console(app_) as found:
-        service, name = operations.of_worker(found, consumer)
-        database, broker = found.database(service), found.answering_broker(service)
+    with console(app_) as app_console:
+        service, name = operations.of_worker(app_console, consumer)
+        database, broker = app_console.database(service), app_console.answering_broker(service)
         row = database.ask(consumer_row(database.store.admin, name))
-        declared = found.declared(name)
+        declared = app_console.declared(name)
         topics = [topic] if topic else list(declared.topics if declared is not None else row.topics)
         moves = resets.moves(broker, row, topics, start, partition)
         effect = resets.effect(database, broker, row, declared, moves)
-        said = _reset_effect(moves, effect)
+        summary = _reset_effect(moves, effect)
         parked, _ = database.ask(extent(database.store.admin, row.id))
-        if has_foreign_positions(found, service, row):
-            said += f"; the group {row.group} belongs to another database: in a copy, this moves the original's position"
+        if has_foreign_positions(app_console, service, row):
+            summary += f"; the group {row.group} belongs to another database: in a copy, this moves the original's position"
         if moves and not dry_run:
-            ask(f"{name}: {said}. Set the position?", yes)
+            ask(f"{name}: {summary}. Set the position?", yes)
             resets.reset(database, broker, row, moves, actor(by, reason), start)
     if json:
         report = {"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict()}
@@ -207,7 +214,7 @@ def reset_(
         empty=f"{name} stands there already",
     )
     if moves:
-        say(said + ("; nothing was changed" if dry_run else ""))
+        say(summary + ("; nothing was changed" if dry_run else ""))
     if parked:
         waiting = amount(parked, "message waits", "messages wait")
         say(f"{waiting} in the database, and will still run; `bothends consumers drop {name}` drops those that have not begun")

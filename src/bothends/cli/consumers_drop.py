@@ -1,4 +1,4 @@
-"""``consumers drop``: gives up the waiting messages that are not begun."""
+"""``consumers drop``: drops a consumer's waiting messages whose handling has not begun."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ def drop_(
 ) -> None:
     """Drop the messages that wait in the database and have not begun, such as a backlog behind a limit or an outage. Their
     callers are told. Messages that have begun and the undos of sagas stay, and are listed. Workers may keep running."""
-    with console(app_) as found:
-        service, name = of_worker(found, consumer)
-        drop = Drop(found.database(service), name, receiver := receiver_of(found, name), value)
+    with console(app_) as app_console:
+        service, name = of_worker(app_console, consumer)
+        drop = Drop(app_console.database(service), name, receiver := receiver_of(app_console, name), value)
         with progress("searching", drop.parked) as advance:
             report = drop.dry_run(advance)
         matched = Counter(use.limit for use in drop.matches.elements())
@@ -43,7 +43,7 @@ def drop_(
             ask(f"Drop {amount(report.dropped, 'message')} of {name} for good{where}?", yes)
             with progress("dropping", drop.parked) as advance:
                 report = drop.run(report, actor(by, reason), advance)
-        can_reset = not json and found.has_positions(service) and bool(receiver and receiver.declared.topics)
+        can_reset = not json and app_console.has_positions(service) and bool(receiver and receiver.declared.topics)
     if json:
         as_json({"consumer": name, **vars(report), "matched": matched, "dry_run": dry_run})
         return

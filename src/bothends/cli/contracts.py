@@ -62,20 +62,20 @@ def check(
 
 def _outdated(name: str | None, folder: Path, compat: Compat, json: bool) -> list[Contract]:
     """Prints all contracts, and returns those whose files must be written. Exits if a change is incompatible."""
-    with console(name) as opened:
-        found = compare(opened.app, folder, compat)
+    with console(name) as app_console:
+        contracts = compare(app_console.app, folder, compat)
         try:
-            found += find_owed_versions(opened, folder)
+            contracts += find_owed_versions(app_console, folder)
         except (ConfigError, StoreUnavailable) as error:
             note(f"scheduled events and sagas were not checked for versions that handlers no longer read: {error}")
     if json:
-        as_json([{"file": str(one.path), "state": one.state, "breaks": one.breaks} for one in found])
+        as_json([{"file": str(contract.path), "state": contract.state, "breaks": contract.breaks} for contract in contracts])
     else:
-        for one in found:
-            say(f"{one.path}: {'incompatible' if one.breaks else one.state}")
-            for phrase in one.breaks:
+        for contract in contracts:
+            say(f"{contract.path}: {'incompatible' if contract.breaks else contract.state}")
+            for phrase in contract.breaks:
                 say(f"  {phrase}")
-    if any(one.breaks for one in found):
+    if any(contract.breaks for contract in contracts):
         complain("a change is incompatible", "keep the old class, and declare the change as a new version with an upcaster")
         raise typer.Exit(1)
-    return [one for one in found if one.state != "unchanged"]
+    return [contract for contract in contracts if contract.state != "unchanged"]

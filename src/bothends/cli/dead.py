@@ -79,20 +79,20 @@ def list_(
     if group not in (None, "fingerprint"):
         raise WrongUse("--group takes: fingerprint")
     lists: list[list[dict[str, Any]]] = []
-    with console(app_) as found:
-        for database, name in found.places_of_letters(consumer, service):
+    with console(app_) as app_console:
+        for database, name in app_console.places_of_letters(consumer, service):
             admin = database.store.admin
             wanted = Filter(fingerprint=fingerprint, reason=why, older_than_s=older, name=called)
             if outbox_:
                 lists.append([{"service": database.name, **row} for row in _dead_events(database, wanted, limit)])
                 continue
-            wanted = replace(wanted, consumer=name, prefixes=() if name else found.prefixes(database, service))
+            wanted = replace(wanted, consumer=name, prefixes=() if name else app_console.prefixes(database, service))
             if group:
                 lists.append(database.ask_list(causes.causes(admin, wanted, limit)))
             else:
                 listed = database.ask_list(letters(admin, wanted, limit=limit))
                 lists.append([{**letter.as_json(), "service": database.name} for letter in listed])
-    rows = [row for one in lists for row in one]
+    rows = [row for database_rows in lists for row in database_rows]
     note_cut(lists, limit)
     if json:
         as_json(rows)
@@ -148,21 +148,21 @@ def show_(
     json: Json = False,
 ) -> None:
     """Show everything about one dead letter: bytes, headers, attempts, effects, and what operators did."""
-    with console(app_) as found:
-        database, shown = _shown([database for database, _ in found.places_of_letters(consumer, service)], id_)
-        declared, foreign = found.declared(shown["consumer"]), not found.declares(database, shown["consumer"])
+    with console(app_) as app_console:
+        database, shown = _find_dead_letter([database for database, _ in app_console.places_of_letters(consumer, service)], id_)
+        declared, foreign = app_console.declared(shown["consumer"]), not app_console.declares(database, shown["consumer"])
     if json:
         as_json(json_fields.of_dead_letter(shown))
     else:
         print_letter(
             shown,
             declared.runbook if declared is not None else None,
-            undeclared_in=found.app.name if foreign else None,
+            undeclared_in=app_console.app.name if foreign else None,
             options=app_options(app_),
         )
 
 
-def _shown(databases: list[Database], id_: int) -> tuple[Database, dict[str, Any]]:
+def _find_dead_letter(databases: list[Database], id_: int) -> tuple[Database, dict[str, Any]]:
     """Returns the dead letter with that number, and the database that has it. Raises ConfigError if several do."""
     shown: list[tuple[Database, dict[str, Any]]] = []
     missing: NotThere | None = None
@@ -230,18 +230,19 @@ def redrive_(
             "no dead letters are selected; give numbers, --consumer, --fingerprint, --name, --dead-reason, --older-than "
             "or --outbox"
         )
-    with console(app_) as found:
+    with console(app_) as app_console:
         if outbox_:
-            database, _ = found.place(None, service, "--outbox")
+            database, _ = app_console.place(None, service, "--outbox")
             _redrive_outbox(database, wanted, limit, actor(by, reason), yes=yes, json=json, dry_run=dry_run)
             return
         if ids:
-            database, _ = found.letters(ids, consumer, service)
+            database, _ = app_console.letters(ids, consumer, service)
         else:
-            database, name = found.place(consumer, service, "a filter")
-            # Without a name only this application's consumers: another one may use the same database.
-            wanted = replace(wanted, consumer=name, prefixes=() if name else found.prefixes(database, service))
-        decisions = {made.name: made for made in map(decision, effect or ())}
+            database, name = app_console.place(consumer, service, "a filter")
+            # Without a consumer's name, select only this application's consumers: another application may use the same
+            # database.
+            wanted = replace(wanted, consumer=name, prefixes=() if name else app_console.prefixes(database, service))
+        decisions = {parsed.name: parsed for parsed in map(decision, effect or ())}
         who = actor(by, reason)
         start = partial(
             redrive_jobs.start,
@@ -252,7 +253,7 @@ def redrive_(
             decisions=decisions,
         )
         redrive_letters(
-            found,
+            app_console,
             database,
             start,
             wanted,
@@ -272,11 +273,11 @@ def redrive_(
 @app.command("jobs")
 def jobs_(app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """List the latest redrive jobs with their progress."""
-    with console(app_) as found:
+    with console(app_) as app_console:
         rows = [
             {**row, "service": database.name}
-            for database in found.databases(service)
-            for row in database.ask(redrive_jobs.jobs(database.store.admin, prefixes=found.prefixes(database, service)))
+            for database in app_console.databases(service)
+            for row in database.ask(redrive_jobs.jobs(database.store.admin, prefixes=app_console.prefixes(database, service)))
         ]
     if json:
         as_json(rows)
@@ -300,11 +301,14 @@ def cancel_(
     json: Json = False,
 ) -> None:
     """End a redrive job. Dead letters that it has not redriven yet stay open."""
-    with console(app_) as found:
-        database, _ = found.place(None, service, "the number of a redrive job")
+    with console(app_) as app_console:
+        database, _ = app_console.place(None, service, "the number of a redrive job")
         database.transact(partial(redrive_jobs.cancel, database.store.admin, job, actor(by, reason)))
         row = database.ask(redrive_jobs.job(database.store.admin, job))
-    as_json(row) if json else say(f"job {job} is {row['state']}: {row['redriven']} of {row['total']} were redriven")
+    if json:
+        as_json(row)
+    else:
+        say(f"job {job} is {row['state']}: {row['redriven']} of {row['total']} were redriven")
 
 
 @app.command("hold")
@@ -320,13 +324,13 @@ def hold_(
 ) -> None:
     """Put a cause on hold: its dead letters are still counted, but left out of health and alerts."""
     end = causes.until_of(until)
-    with console(app_) as found:
-        database, name, whole = _cause(found, fingerprint, consumer, service)
-        database.transact(partial(causes.hold, database.store.admin, name, whole, end, actor(by, reason)))
+    with console(app_) as app_console:
+        database, name, full_fingerprint = _find_cause(app_console, fingerprint, consumer, service)
+        database.transact(partial(causes.hold, database.store.admin, name, full_fingerprint, end, actor(by, reason)))
     if json:
-        as_json({"consumer": name, "fingerprint": whole, "until": end.isoformat()})
+        as_json({"consumer": name, "fingerprint": full_fingerprint, "until": end.isoformat()})
     else:
-        say(f"cause {whole} of {name} is on hold until {end:%Y-%m-%d %H:%M %Z}")
+        say(f"cause {full_fingerprint} of {name} is on hold until {end:%Y-%m-%d %H:%M %Z}")
 
 
 @app.command("release")
@@ -340,18 +344,19 @@ def release_(
     json: Json = False,
 ) -> None:
     """End the hold of a cause early."""
-    with console(app_) as found:
-        database, name, whole = _cause(found, fingerprint, consumer, service)
-        ended = database.transact(partial(causes.release, database.store.admin, name, whole, actor(by, reason)))
+    with console(app_) as app_console:
+        database, name, full_fingerprint = _find_cause(app_console, fingerprint, consumer, service)
+        ended = database.transact(partial(causes.release, database.store.admin, name, full_fingerprint, actor(by, reason)))
     if json:
-        as_json({"consumer": name, "fingerprint": whole, "released": ended})
+        as_json({"consumer": name, "fingerprint": full_fingerprint, "released": ended})
     else:
-        say(f"cause {whole} of {name} {'is no longer' if ended else 'was not'} on hold")
+        say(f"cause {full_fingerprint} of {name} {'is no longer' if ended else 'was not'} on hold")
 
 
-def _cause(console: Console, fingerprint: str, consumer: str | None, service: str | None) -> tuple[Database, str, str]:
-    """Returns the database, consumer and whole fingerprint of the one cause that is meant."""
-    found = [
+def _find_cause(console: Console, fingerprint: str, consumer: str | None, service: str | None) -> tuple[Database, str, str]:
+    """Returns the database, consumer and full fingerprint of the failure cause that a fingerprint prefix selects. Raises
+    NotThere if none matches, and CliUsageError if several do."""
+    matches = [
         (database, row["consumer"], row["fingerprint"])
         for database, name in console.places(consumer, service)
         for row in database.ask_list(
@@ -362,12 +367,12 @@ def _cause(console: Console, fingerprint: str, consumer: str | None, service: st
             )
         )
     ]
-    if not found:
+    if not matches:
         raise NotThere(f"no dead letter has the fingerprint {fingerprint}; `bothends dead list --group fingerprint` shows them")
-    if len(found) > 1:
-        choices = ", ".join(f"{whole} --consumer {name}" for _, name, whole in found)
+    if len(matches) > 1:
+        choices = ", ".join(f"{whole} --consumer {name}" for _, name, whole in matches)
         raise WrongUse(f"several causes match; write one of: {choices}")
-    return found[0]
+    return matches[0]
 
 
 @app.command("edit")
@@ -384,8 +389,8 @@ def edit_(
     json: Json = False,
 ) -> None:
     """Change the body of one dead letter. Its id stays, and the hashes of both bodies are kept."""
-    with console(app_) as found:
-        database, _ = found.letters([id_], consumer, service)
+    with console(app_) as app_console:
+        database, _ = app_console.letters([id_], consumer, service)
         admin = database.store.admin
         consumer_name, record = database.ask(record_of(admin, id_))
         old = record.value or b""
@@ -394,17 +399,20 @@ def edit_(
         new = database.redactor.restored(old, typed)
         changed = new != old and typed != editable
         lines = diff(editable, typed) if changed else []
-        stored = new if changed else record.value  # a tombstone stays one
+        stored = new if changed else record.value  # an unchanged tombstone keeps its body of None
         if not json:
             echo("\n".join(lines) or ("only the line ends differ" if changed else "no difference"))
         if changed or then_redrive:
-            check_readable(found.declared(consumer_name), record, stored)
+            check_readable(app_console.declared(consumer_name), record, stored)
         chosen = database.ask_list(letters(admin, Filter(ids=[id_], states=("open", "discarded")))) if then_redrive else []
-        overtaken = bool(sort(database.connection, admin, found.broker_of, chosen).overtaken)
+        overtaken = bool(sort(database.connection, admin, app_console.broker_of, chosen).overtaken)
         if overtaken and not json:
             say("overtaken: later events of its key may have been handled, so it will run out of order")
         if changed or then_redrive:
-            does = " and ".join(["give it this body"] * changed + ["run its message again"] * then_redrive)
+            actions = ["give it this body"] if changed else []
+            if then_redrive:
+                actions.append("run its message again")
+            does = " and ".join(actions)
             ask(f"Dead letter {id_} of {consumer_name}: {does}?", yes)
 
         def both() -> Steps[Outcome | None]:
@@ -449,11 +457,11 @@ def discard_(
     json: Json = False,
 ) -> None:
     """Close dead letters: their messages will not be handled, unless one is redriven by its number."""
-    with console(app_) as found:
+    with console(app_) as app_console:
         database, names = (
-            (found.place(consumer, service, "the number of an event")[0], list[str]())
+            (app_console.place(consumer, service, "the number of an event")[0], list[str]())
             if outbox_
-            else found.letters(ids, consumer, service)
+            else app_console.letters(ids, consumer, service)
         )
         admin, who = database.store.admin, actor(by, reason)
 
@@ -470,26 +478,29 @@ def discard_(
 
         done = database.transact(all_or_none)
         for name in names:
-            if later := later_versions(found.declared(name)):
+            if later := later_versions(app_console.declared(name)):
                 note(copyable(f"{name}: if a message has a version, {later}", app_))
     if json:
         as_json({"asked": len(ids), "discarded": done})
     else:
-        said = f"a relay will discard {counted(done)}" if outbox_ else f"{counted(done)} discarded"
-        say(said + (f", {len(ids) - done} were before" if done < len(ids) else ""))
+        summary = f"a relay will discard {counted(done)}" if outbox_ else f"{counted(done)} discarded"
+        say(summary + (f", {len(ids) - done} were before" if done < len(ids) else ""))
 
 
 def _redrive_outbox(
     database: Database, wanted: Filter, limit: int, who: Actor, *, yes: bool, json: bool, dry_run: bool
 ) -> None:
-    """Requests that the relays publish dead events again: those that ``wanted`` selects, or all. Only its number takes back
-    the discard of one."""
-    found = [row["seq"] for row in _dead_events(database, wanted, limit + 1, discarded=bool(wanted.ids))]
-    chosen = found[:limit]
-    more = len(found) > limit
+    """Asks the relays to publish dead outbox events again: those that ``wanted`` selects, or all. A discarded event is included
+    only if it is selected by its number."""
+    sequence_numbers = [row["seq"] for row in _dead_events(database, wanted, limit + 1, discarded=bool(wanted.ids))]
+    chosen = sequence_numbers[:limit]
+    more = len(sequence_numbers) > limit
     counts = {"total": len(chosen), "more": more}
     if dry_run:
-        as_json({**counts, "dry_run": True}) if json else say(amount(len(chosen), "dead event") + MORE_MATCH * more)
+        if json:
+            as_json({**counts, "dry_run": True})
+        else:
+            say(amount(len(chosen), "dead event") + (MORE_MATCH if more else ""))
         return
     if chosen:
         ask(f"Publish {amount(len(chosen), 'dead event')} again?", yes)
@@ -497,4 +508,4 @@ def _redrive_outbox(
     if json:
         as_json({**counts, "requested": asked})
     else:
-        say(f"{asked} asked for; a relay carries it out" + MORE_MATCH * more)
+        say(f"{asked} asked for; a relay carries it out" + (MORE_MATCH if more else ""))

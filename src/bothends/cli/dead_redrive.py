@@ -53,21 +53,24 @@ def redrive_letters(
     json: bool,
     app: str | None,
 ) -> None:
-    """Starts a job for the dead letters that ``wanted`` selects, and follows it.
+    """Starts a redrive job for the dead letters that ``wanted`` selects, and follows its progress.
 
-    Exits with status 1 if one is or will be refused, if it stopped because too many failed again, or if it waited and not
-    all were handled in time.
+    Exits with status 1 if a dead letter is or will be refused, if the job stopped because too many failed again, or if the
+    command waited and not all were handled in time.
     """
     admin = database.store.admin
     chosen = database.ask_list(letters(admin, wanted, limit=limit))
     more = len(chosen) == limit and bool(database.ask(letters(admin, wanted, limit=1, after=chosen[-1].cursor)))
     seen = database.ask(seen_now(admin))
     parts = run(preview(console, admin, chosen, decisions), database.connection)
-    line, counts = _foreseen(chosen, parts, more=more)
+    line, counts = _describe_preview(chosen, parts, more=more)
     if dry_run:
-        as_json({**counts, "dry_run": True}) if json else say(line)
-        for text in [] if json else list(parts.refused.values())[:_SHOWN]:
-            note(text)
+        if json:
+            as_json({**counts, "dry_run": True})
+        else:
+            say(line)
+            for text in list(parts.refused.values())[:_SHOWN]:
+                note(text)
         return
     left_out = set(parts.overtaken if skip_overtaken else ())
     todo = [letter.id for letter in chosen if letter.id not in left_out]
@@ -115,7 +118,7 @@ def redrive_letters(
     raise typer.Exit(1)
 
 
-def _foreseen(chosen: Sequence[DeadLetter], parts: Preview, *, more: bool) -> tuple[str, dict[str, Any]]:
+def _describe_preview(chosen: Sequence[DeadLetter], parts: Preview, *, more: bool) -> tuple[str, dict[str, Any]]:
     """Returns the preview of a redrive as a sentence, and as the fields of its JSON."""
     others = (
         (len(parts.overtaken) - parts.unsure, "overtaken (later events of the key have been handled)"),
@@ -128,7 +131,7 @@ def _foreseen(chosen: Sequence[DeadLetter], parts: Preview, *, more: bool) -> tu
     line = f"{letters_of(len(chosen), [letter.consumer for letter in chosen])}: {len(parts.ready)} ready"
     line += "".join(f", {count} {text}" for count, text in others if count)
     line += "".join(f". {reasons[reason]} {text}" for reason, text in _RESENT.items() if reasons[reason])
-    return line + MORE_MATCH * more, {
+    return line + (MORE_MATCH if more else ""), {
         "total": len(chosen),
         "more": more,
         "ready": len(parts.ready),
@@ -143,7 +146,8 @@ def _foreseen(chosen: Sequence[DeadLetter], parts: Preview, *, more: bool) -> tu
 
 
 def _follow(database: Database, number: int, total: int, who: Actor, wait_s: float | None) -> None:
-    """Advances a redrive job until all is redriven, or with ``wait_s`` until all is handled. Ctrl-C cancels it."""
+    """Advances a redrive job until all its dead letters are redriven, or with ``wait_s`` until all are handled. Ctrl-C cancels
+    the job."""
     admin = database.store.admin
     began = time.monotonic()
     shown = 0

@@ -35,7 +35,7 @@ _RESENT = {
         "the effect is there:",
     ),
 }
-"""For the reasons of resent events: what has happened, when to redrive, and when to discard."""
+"""For each reason why a resent event becomes a dead letter: the explanation, when to redrive, and when to discard."""
 _cause = itemgetter("consumer", "fingerprint")
 
 
@@ -56,7 +56,7 @@ def _groups(letters: Sequence[Mapping[str, Any]]) -> Iterator[list[Mapping[str, 
 
 
 def print_letters(letters: Sequence[Mapping[str, Any]], options: str = "") -> None:
-    """Prints the dead letters of ``dead list``, grouped by cause. ``options`` end each printed command."""
+    """Prints the dead letters of ``dead list``, grouped by cause. ``options`` is appended to each suggested command."""
     columns = width()
     consumer = None
     for group in _groups(letters):
@@ -77,14 +77,15 @@ def print_letters(letters: Sequence[Mapping[str, Any]], options: str = "") -> No
 
 
 def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None:
-    """Prints the causes of ``dead list --group fingerprint``, the most frequent first. ``options`` end each printed command."""
+    """Prints the failure causes of ``dead list --group fingerprint``, the most frequent first. ``options`` is appended to each
+    suggested command."""
     for row in groups:
         paint("[bold red]{} ×[/] {}", row["count"], _short(_error(row), width() - 8))
         task = "" if row["name"] == row["type"] else f"{row['name']} in "
         paint("    {}{}{}", task, row["consumer"], f" (owner: {row['owner']})" if row["owner"] else "")
-        paint("    first {}, last {}", _moment(row["oldest"]), _moment(row["newest"]))
+        paint("    first {}, last {}", _format_time(row["oldest"]), _format_time(row["newest"]))
         if hold := row["hold"]:
-            paint("    on hold until {}, by {}: {}", _moment(hold["until"]), hold["by"], hold["note"])
+            paint("    on hold until {}, by {}: {}", _format_time(hold["until"]), hold["by"], hold["note"])
         paint(
             "    [cyan]bothends dead show {}{}[/]  [cyan]bothends dead redrive --fingerprint {}{}[/]",
             row["example"],
@@ -94,7 +95,7 @@ def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None
         )
 
 
-def _moment(at: str) -> str:
+def _format_time(at: str) -> str:
     """Formats a time to the second, in UTC."""
     return f"{at[:19].replace('T', ' ')} UTC"
 
@@ -108,7 +109,8 @@ def print_letter(
 ) -> None:
     """Prints the dead letter of ``dead show``: the error, its line of code, the message, and the possible next steps.
 
-    ``undeclared_in`` names the application if that does not declare the consumer. ``options`` end each printed command.
+    ``undeclared_in`` is the application's name if the application does not declare the dead letter's consumer. ``options`` is
+    appended to each suggested command.
     """
     if undeclared_in is not None:
         paint(
@@ -117,10 +119,10 @@ def print_letter(
             undeclared_in,
         )
         options = f" --consumer {letter['consumer']}{options}"
-    said = {"open": "is open", "done": "was handled", "redriven": "runs again", "discarded": "was discarded"}
-    said |= {"done": "was closed"} if letter.get("closed_late") or letter.get("erased") else {}
+    state_texts = {"open": "is open", "done": "was handled", "redriven": "runs again", "discarded": "was discarded"}
+    state_texts |= {"done": "was closed"} if letter.get("closed_late") or letter.get("erased") else {}
     paint(
-        f"Dead letter {{}} [bold]{said.get(letter['state'], letter['state'])}[/]: {{}}{{}}",
+        f"Dead letter {{}} [bold]{state_texts.get(letter['state'], letter['state'])}[/]: {{}}{{}}",
         letter["id"],
         letter["name"] or "(no type)",
         f" of key {letter['key'] or '(none)'}" if letter["name"] == letter["type"] else "",  # a task has no key
@@ -148,7 +150,7 @@ def print_letter(
     _print_section(
         "Audit trail",
         [
-            f"{_moment(a['at'])}  {a['verb']} by {a['by']}" + (f": {a['reason']}" if a["reason"] else "")
+            f"{_format_time(a['at'])}  {a['verb']} by {a['by']}" + (f": {a['reason']}" if a["reason"] else "")
             for a in letter["audit"]
         ],
     )
@@ -203,7 +205,7 @@ def _print_facts(letter: Mapping[str, Any], runbook: str | None) -> None:
         "owner": letter["owner"],
         "runbook": runbook,
         "where": users_line(history[-1].get("traceback", "")) if history else None,
-        "died": f"{_moment(died)}, after {', '.join(runs)}",
+        "died": f"{_format_time(died)}, after {', '.join(runs)}",
         "id": f"{letter['message_id']} from {letter['source']}" if letter["message_id"] else None,
         "record": f"{letter['topic']}, partition {letter['partition']}, offset {letter['offset']}",
         "fingerprint": letter["fingerprint"],
@@ -229,11 +231,13 @@ def _print_runs(history: Sequence[Mapping[str, Any]]) -> None:
                 library = False
             paint("  [dim]{}[/]" if library else "  {}", line)
     if len(history) > 1:
-        _print_section("Failed runs", [f"{_moment(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history])
+        _print_section(
+            "Failed runs", [f"{_format_time(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history]
+        )
 
 
 def _describe_on_dead(history: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Says what became of the call of the consumer's ``on_dead`` function."""
+    """Returns lines that describe the outcome of the consumer's ``on_dead`` callback, or none if no call is recorded."""
     if (report := last_report(history)) is None:
         return []
     if report["state"] == "skipped":

@@ -1,4 +1,4 @@
-"""``bothends demo``: runs a shop on this package, kills its processes, and audits the result."""
+"""``bothends demo``: runs an example shop built on bothends, kills its processes, and audits the result."""
 
 from __future__ import annotations
 
@@ -78,8 +78,8 @@ def demo(
         raise typer.BadParameter("the files say how many orders there are", param_hint="--events")
     if more and not orders:
         raise typer.BadParameter("give the first file as --orders FILE", param_hint="FILE")
-    database = _checked(database, "--database", "postgresql")
-    broker = _checked(broker, "--broker", "kafka")
+    database = _server_url(database, "--database", "postgresql")
+    broker = _server_url(broker, "--broker", "kafka")
     _audited(
         as_json,
         Options(
@@ -114,8 +114,9 @@ def _audited(as_json: bool, options: Options) -> None:
     raise typer.Exit(0 if result.ok else 1)
 
 
-def _checked(url: str | None, option: str, example: str) -> str | None:
-    """Returns the URL with a plain scheme. Raises WrongUse if it does not lead to a server."""
+def _server_url(url: str | None, option: str, example: str) -> str | None:
+    """Returns the URL with a normalised scheme. Raises BadParameter if it is invalid, or names a file or memory instead of a
+    server."""
     from bothends.config.urls import normal_broker, normal_database
     from bothends.errors import ConfigError
 

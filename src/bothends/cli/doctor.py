@@ -1,4 +1,4 @@
-"""The commands that look ahead: ``doctor`` for risky settings, and ``plan`` for capacity."""
+"""``doctor`` finds risky settings, and ``plan`` calculates the capacity needed to recover from an outage."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ def doctor(
     """Find settings that can lose or repeat events, each with its fix. Exit 1 if one is an error."""
     outage_s = _seconds("--outage", outage)
     ignored = ignore or []
-    with console(app or app_option) as found:
-        examined = examine(found, service, outage_s)
+    with console(app or app_option) as app_console:
+        examined = examine(app_console, service, outage_s)
         advice = [
-            one._replace(fix=copyable(one.fix, app or app_option))
-            for one in advise(found, service, examined)
-            if one.rule not in ignored
+            suggestion._replace(fix=copyable(suggestion.fix, app or app_option))
+            for suggestion in advise(app_console, service, examined)
+            if suggestion.rule not in ignored
         ]
     counts = Counter("ignored" if risk.rule in ignored else risk.level for risks in examined.values() for risk in risks)
     shown = {
@@ -54,7 +54,7 @@ def doctor(
                 "ok": ok,
                 "examined": list(shown),
                 "ignored": counts["ignored"],
-                "advice": [one._asdict() for one in advice],
+                "advice": [suggestion._asdict() for suggestion in advice],
                 "risks": [{"where": where, **risk._asdict()} for where, risks in shown.items() for risk in risks],
             }
         )
@@ -63,8 +63,8 @@ def doctor(
             paint("[bold]{}[/]" if risks else "{}: [green]ok[/]", where)
             for risk in risks:
                 paint(f"  [{_COLOURS[risk.level]}]{risk.level}[/] ({{}}): {{}}\n    do: {{}}", risk.rule, risk.what, risk.fix)
-        for one in advice:
-            paint("[blue]advice[/] ({}): {}\n    do: {}", *one)
+        for suggestion in advice:
+            paint("[blue]advice[/] ({}): {}\n    do: {}", *suggestion)
         rest = [f"{counts[kind]} {kind}" for kind in ("unknown", "ignored") if counts[kind]]
         say(", ".join([amount(counts["error"], "error"), amount(counts["warning"], "warning"), *rest]))
     raise typer.Exit(0 if ok else 1)
@@ -80,7 +80,7 @@ def plan(
     json: Json = False,
 ) -> None:
     """Work out the backlog after an outage, and the time to drain it. Exit 1 if the capacity is too low."""
-    if not all(0 <= one <= _RATE_MAX for one in (rate, capacity or 0)):
+    if not all(0 <= per_second <= _RATE_MAX for per_second in (rate, capacity or 0)):
         raise WrongUse(f"--rate and --capacity are events per second; give numbers from 0 to {_RATE_MAX:,.0f}")
     within_s = None if within is None else _seconds("--within", within)
     if within_s == 0:

@@ -27,7 +27,8 @@ KEYS_MAX = 100_000
 _FILE_MAX = 32 * 1024 * 1024
 _NAMED_MAX = 100
 _CALLS_LEFT = 3
-"""The exit status if calls of tasks have a key. Unlike with 1, running the command again does not help."""
+"""The exit status if Django task calls contain one of the keys. Unlike with status 1, running the command again does not
+help."""
 
 
 def erase(
@@ -56,26 +57,26 @@ def erase(
     Exit 1 if something of a key is unhandled, or is left. Exit 3 if Django tasks have a key in their arguments."""
     target = _build_target([*(key or ()), *(() if keys_from is None else _read_keys(keys_from))], topic)
     who = actor(by, reason)
-    with console(app) as found:
+    with console(app) as app_console:
         with progress("searching", None) as advance:
-            search = KeySearch(found, target, newest, advance)
+            search = KeySearch(app_console, target, newest, advance)
             survey = search.survey()
         removal.check_possible(survey)
         left = survey
         given_up: list[Unhandled] = []
         problem = _find_obstacle(survey, may_give_up=unhandled)
-        goes_on = problem is None and not dry_run
+        proceeds = problem is None and not dry_run
         if not json:
             _show_rows(survey)
-        if goes_on and (survey.counts() or survey.unhandled):
+        if proceeds and (survey.counts() or survey.unhandled):
             ask(_question(target, survey), yes)
             with progress("erasing", None) as search.advance:
                 given_up, left = removal.erase(search, survey, who)
             problem = _find_remains(left)
         problem = problem or _find_unread_topic(search)
-        places = out_of_reach(search, has_erased=goes_on)
+        places = out_of_reach(search, has_erased=proceeds)
     calls = list(left.calls.values())
-    unseen = [str(shown(one)) for one in target.keys if one not in search.seen]
+    unseen = [str(shown(target_key)) for target_key in target.keys if target_key not in search.seen]
     if json:
         as_json(
             {
@@ -83,12 +84,12 @@ def erase(
                 "not_found": unseen,
                 "topic": topic,
                 "dry_run": dry_run,
-                "erased": goes_on and problem is None and not calls,
+                "erased": proceeds and problem is None and not calls,
                 "rows": _list_rows(survey),
-                "given_up": [one._asdict() for one in given_up],
-                "unhandled": [one._asdict() for one in left.unhandled],
-                "task_calls": [one._asdict() for one in calls],
-                "out_of_reach": [one._asdict() for one in places],
+                "given_up": [message._asdict() for message in given_up],
+                "unhandled": [message._asdict() for message in left.unhandled],
+                "task_calls": [call._asdict() for call in calls],
+                "out_of_reach": [place._asdict() for place in places],
             }
         )
     else:
@@ -125,7 +126,8 @@ def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCal
 
 
 def _read_keys(path: Path) -> list[str]:
-    """Reads UTF-8, or UTF-16 as PowerShell writes it. Leaves out empty lines, and white space around a key."""
+    """Reads one key from each line of a file, or of stdin for ``-``, skipping empty lines and surrounding white space. Accepts
+    UTF-8, and UTF-16 as PowerShell writes it."""
     try:
         with nullcontext(sys.stdin.buffer) if str(path) == "-" else path.open("rb") as file:
             content = file.read(_FILE_MAX + 1)
@@ -136,7 +138,8 @@ def _read_keys(path: Path) -> list[str]:
         raise WrongUse(f"--keys-from: {error}") from error
     except UnicodeDecodeError as error:
         raise WrongUse(f"--keys-from: {path} is not UTF-8 ({error}); save it as UTF-8") from error
-    lines = [line.strip().lstrip("\ufeff") for line in re.split("\r\n|[\r\n]", text)]  # joined files have several marks
+    # concatenated files have several byte order marks
+    lines = [line.strip().lstrip("\ufeff") for line in re.split("\r\n|[\r\n]", text)]
     for number, line in enumerate(lines, 1):
         if "\t" in line or "\0" in line or (len(line) > 1 and line[0] == line[-1] == '"'):
             raise WrongUse(
@@ -149,8 +152,8 @@ def _read_keys(path: Path) -> list[str]:
 
 
 def _find_obstacle(survey: Survey, *, may_give_up: bool) -> tuple[str, str] | None:
-    """Returns why nothing may be erased, and what to do."""
-    stuck = [one for one in survey.unhandled if one.stuck]
+    """Returns the error and its fix if unhandled messages prevent the erasure, otherwise None."""
+    stuck = [message for message in survey.unhandled if message.stuck]
     if may_give_up and stuck:
         return f"nothing was erased: {amount(len(stuck), 'message')} cannot be given up now", str(stuck[0].stuck)
     if not may_give_up and survey.unhandled:
@@ -168,10 +171,10 @@ def _find_remains(left: Survey) -> tuple[str, str] | None:
 
 
 def _find_unread_topic(search: KeySearch) -> tuple[str, str] | None:
-    for one in search.topics.values():
-        if one.error is not None:
+    for scanned in search.topics.values():
+        if scanned.error is not None:
             return (
-                f"the erasure may not be complete: the topic {one.topic} cannot be read for its ids ({one.error})",
+                f"the erasure may not be complete: the topic {scanned.topic} cannot be read for its ids ({scanned.error})",
                 "run this command again when the broker answers",
             )
     return None
@@ -215,7 +218,7 @@ def _show_unhandled(title: str, unhandled: Sequence[Unhandled]) -> None:
     if not unhandled:
         return
     say(title)
-    first = sorted(unhandled, key=lambda one: one.stuck is None)[:_NAMED_MAX]
+    first = sorted(unhandled, key=lambda message: message.stuck is None)[:_NAMED_MAX]
     table(("service", "state", "topic", "key", "id", "consumer", "stuck"), first)
     _show_rest(len(unhandled))
 
@@ -229,7 +232,7 @@ def _show_unseen(keys: Sequence[str]) -> None:
 def _show_calls(calls: Sequence[TaskCall]) -> None:
     if calls:
         say("calls of Django tasks that are not erased:")
-        table(TaskCall._fields, [one._asdict() for one in calls[:_NAMED_MAX]])
+        table(TaskCall._fields, [call._asdict() for call in calls[:_NAMED_MAX]])
         _show_rest(len(calls))
 
 

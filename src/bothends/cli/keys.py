@@ -47,17 +47,19 @@ def list_(
 ) -> None:
     """List the keys that wait, the longest waiting first."""
     lists: list[list[dict[str, Any]]] = []
-    with console(app_) as found:
+    with console(app_) as app_console:
         if outbox_:
-            for database in found.databases(service):
+            for database in app_console.databases(service):
                 held = database.ask(outbox.keys(database.store.admin, limit=limit))
                 lists.append([{"service": database.name, **row} for row in held])
         else:
-            for database, name in found.places(consumer, service):
-                own = [row.name for row, owner, _ in found.owned(database) if owner in found.app.chosen(service)]
-                for one in [name] if name else own:
-                    lists.append(database.ask_list(operations.keys(database.store.admin, one, limit=limit)))
-    rows = [row for one in lists for row in one]
+            for database, name in app_console.places(consumer, service):
+                consumer_names = [
+                    row.name for row, owner, _ in app_console.owned(database) if owner in app_console.app.chosen(service)
+                ]
+                for consumer_name in [name] if name else consumer_names:
+                    lists.append(database.ask_list(operations.keys(database.store.admin, consumer_name, limit=limit)))
+    rows = [row for consumer_rows in lists for row in consumer_rows]
     note_cut(lists, limit)
     if json:
         as_json(rows)
@@ -92,9 +94,9 @@ def show_(
     """Show one key of a consumer: its first message, and those that wait behind it."""
     if consumer is None:
         raise WrongUse("the key alone is not enough; give --consumer service.consumer")
-    with console(app_) as found:
-        owner, name = found.consumer(consumer)
-        database = found.database(owner)
+    with console(app_) as app_console:
+        owner, name = app_console.consumer(consumer)
+        database = app_console.database(owner)
         shown = database.ask(operations.show(database.store.admin, name, parse(key), topic=topic))
     if json:
         as_json(shown)
@@ -126,8 +128,8 @@ def _change(
         raise WrongUse("the key alone is not enough; give --consumer service.consumer, or --outbox")
     raw = parse(key)
     who = actor(by, reason)
-    with console(app_) as found:
-        database, name = found.place(consumer, service, "--outbox")
+    with console(app_) as app_console:
+        database, name = app_console.place(consumer, service, "--outbox")
         admin = database.store.admin
         if body is not None:
             database.redactor.restored(b"", body)  # refuses a body that was copied with its placeholders
@@ -140,7 +142,7 @@ def _change(
                     else outbox.request_key(admin, raw, verb, who, topic=topic)
                 )
             if verb == "skip":
-                return operations.skip(admin, name, raw, who, topic=topic, receiver=operations.receiver_of(found, name))
+                return operations.skip(admin, name, raw, who, topic=topic, receiver=operations.receiver_of(app_console, name))
             return (
                 operations.replace(admin, name, raw, body, who, topic=topic)
                 if verb == "replace"
@@ -150,14 +152,14 @@ def _change(
         if verb == "replace" and name is not None:
             record = database.ask(operations.record_of_head(admin, name, raw, topic=topic))
             if record is not None:
-                check_readable(found.declared(name), record, body)
+                check_readable(app_console.declared(name), record, body)
         owner = name or "the outbox"
         ask(f"{verb.capitalize()} key {key} of {owner}?", yes)
-        said = database.transact(steps)
+        outcome = database.transact(steps)
     if json:
-        as_json({"key": key, "verb": verb, "done": said})
+        as_json({"key": key, "verb": verb, "done": outcome})
     else:
-        say(f"key {key} of {owner}: {said}")
+        say(f"key {key} of {owner}: {outcome}")
 
 
 @app.command("retry")
@@ -229,9 +231,9 @@ def advance_(
         raise WrongUse("the key alone is not enough; give --consumer service.consumer")
     raw = parse(key)
     who = actor(by, reason)
-    with console(app_) as found:
-        owner, name = found.consumer(consumer)
-        database = found.database(owner)
+    with console(app_) as app_console:
+        owner, name = app_console.consumer(consumer)
+        database = app_console.database(owner)
         ask(f"Count the versions up to {to} of key {key} as handled by {name}?", yes)
         before = database.transact(lambda: operations.advance(database.store.admin, name, raw, to, who, topic=topic))
     if json:

@@ -24,8 +24,8 @@ Name = Annotated[str, typer.Argument(metavar="LIMIT", help="The limit's name.")]
 @app.command("list")
 def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """List the limits with the numbers that are in force, and who waits for them."""
-    with console(app_) as found:
-        rows = [row for database in found.databases(service) for row in operations.list_limits(found, database)]
+    with console(app_) as app_console:
+        rows = [row for database in app_console.databases(service) for row in operations.list_limits(app_console, database)]
     if json:
         as_json(rows)
         return
@@ -42,8 +42,8 @@ def _line(row: LimitStatus) -> list[str | None]:
 
 
 def describe_wait(wait: LimitWait) -> str:
-    """Says in one line who waits for a limit."""
-    most = ", ".join(f"{one['value']} ({one['keys']})" for one in wait["longest"])
+    """Returns one line that says how many keys of a consumer wait for a limit, and for how long."""
+    most = ", ".join(f"{wait_queue['value']} ({wait_queue['keys']})" for wait_queue in wait["longest"])
     return (
         f"{wait['consumer']}: {amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, the first for "
         f"{duration(wait['oldest_age_s'])}" + (f"; most of {most}" if most else "")
@@ -83,8 +83,8 @@ def reset_(
 def _change(
     limit: str, bounds: Bounds | None, app_: str | None, service: str | None, by: str | None, reason: str, yes: bool, json: bool
 ) -> None:
-    with console(app_) as found:
-        databases = operations.find_databases(found, service, limit, bounds)
+    with console(app_) as app_console:
+        databases = operations.find_databases(app_console, service, limit, bounds)
         wanted = "its declared numbers" if bounds is None else bounds.describe()
         ask(f"Set the limit {limit} to {wanted}?", yes)
         changed = operations.change_everywhere(databases, limit, bounds, actor(by, reason))

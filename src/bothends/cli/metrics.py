@@ -35,12 +35,12 @@ def metrics(
     json: Json = False,
 ) -> None:
     """Print or serve backlog, lag and dead letters for Prometheus. Works without a live relay or worker."""
-    with console(app or app_option, {"metrics_host": host, "log_format": "json" if json else None}) as found:
+    with console(app or app_option, {"metrics_host": host, "log_format": "json" if json else None}) as app_console:
         if port is not None:
-            _serve(found.app, service, port)
+            _serve(app_console.app, service, port)
             return
-        numbers = read(found, service, status_hooks())
-        values = gauges(found, numbers, status_hooks())
+        numbers = read(app_console, service, status_hooks())
+        values = gauges(app_console, numbers, status_hooks())
     for problem in numbers["problems"]:
         note(problem)
     if json:
@@ -59,7 +59,8 @@ def metrics(
 
 
 def _serve(app: App, service: str | None, port: int) -> None:
-    """Serves and alerts until a signal. It stays ready while a database is away, since it must report just that."""
+    """Serves the metrics and sends alerts until SIGTERM or SIGINT. The process stays ready while a database is unreachable,
+    since it must report that outage."""
     from bothends.admin.alerts import LOOK_S, Alerts
     from bothends.telemetry.port import serving
 

@@ -27,9 +27,9 @@ def list_(
     json: Json = False,
 ) -> None:
     """List the events that a broker has confirmed and a consumer has not received, with the commands that send them again."""
-    with console(app_) as found:
-        report = missing_events.overview(found, consumer, service, limit)
-        sources = {one.source for one in found.app.chosen(None)}
+    with console(app_) as app_console:
+        report = missing_events.overview(app_console, consumer, service, limit)
+        sources = {declared.source for declared in app_console.app.chosen(None)}
     if json:
         as_json(report)
         return
@@ -41,7 +41,7 @@ def list_(
         say(f"{len(report['events'])} of {report['missing']}; --limit shows more")
     if report["manifests_missing"]:
         say(f"{amount(report['manifests_missing'], 'manifest')} never came, so more events may be missing")
-    if forgotten := sum(one["forgotten"] for one in report["verified"]):
+    if forgotten := sum(verified["forgotten"] for verified in report["verified"]):
         say(f"a restored producer has forgotten the manifests of {forgotten} of them; repair all others, then dismiss")
     if report["repairs"]:
         say("to send them again, run in the application that publishes them:")
@@ -60,9 +60,9 @@ def dismiss_(
 ) -> None:
     """Give up a consumer's missing events and manifests, and expect no more manifests of sources that have been silent for ten
     minutes. For what is no longer kept, or was repaired in another way."""
-    with console(app_) as found:
-        service, name = found.consumer(consumer)
-        database = found.database(service)
+    with console(app_) as app_console:
+        service, name = app_console.consumer(consumer)
+        database = app_console.database(service)
         ask(f"Give up what {name} is missing? It will not be reported again.", yes)
         counts = database.transact(partial(missing_events.dismiss, database.store.admin, name, actor(by, reason)))
     if json:

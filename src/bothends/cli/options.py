@@ -29,7 +29,7 @@ def duration_option(name: str, help: str, low: float = 0, high: float = math.inf
 
     def parse(text: str | float) -> float:
         try:
-            seconds = float(text if (found := seconds_of(str(text))) is None else found)
+            seconds = float(text if (parsed_s := seconds_of(str(text))) is None else parsed_s)
         except ValueError:
             raise typer.BadParameter(f"{str(text)[:40]!r} is not a duration such as {EXAMPLES}") from None
         if not low <= seconds <= high:

@@ -1,4 +1,4 @@
-"""``outbox``: sends kept events again."""
+"""``outbox``: resends published events that the outbox has kept."""
 
 from __future__ import annotations
 
@@ -65,13 +65,13 @@ def resend_(
     kept."""
     options = ResendOptions(resend_request.addressees(to or [], everyone=everyone), rate, first)
     request = resend_request.ResendRequest(service, source, topic, since, until, keys or [], ids or [], manifests)
-    with console(app_) as found, ExitStack() as stack:
+    with console(app_) as app_console, ExitStack() as stack:
         with progress("searching the kept events", None) as searched:
             parts = [
                 (database, stack.enter_context(closing(selection)))
-                for database, selection in resend_request.find(found, request, searched)
+                for database, selection in resend_request.find(app_console, request, searched)
             ]
-        report = resend_request.report(found, [selection for _, selection in parts], options)
+        report = resend_request.report(app_console, [selection for _, selection in parts], options)
         if not json:
             _show(report)
         if not dry_run:
@@ -88,5 +88,5 @@ def resend_(
 
 def _show(report: dict[str, Any]) -> None:
     table(("source", "topic", "events", "manifests"), report["topics"])
-    for line in (*report["notes"], *(f"{one} is not kept" for one in report["not_kept"])):
+    for line in (*report["notes"], *(f"{requested} is not kept" for requested in report["not_kept"])):
         note(line)

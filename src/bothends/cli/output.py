@@ -1,7 +1,7 @@
-"""Prints tables for people, JSON for programs, and errors in two lines, and asks before a change.
+"""Prints tables for people, JSON for programs, and errors in two lines, and asks for confirmation before a change.
 
-Every text passes ``inert``, since it may come from a message. Libraries that draw are imported only when something is drawn,
-so that a supervisor starts quickly.
+Every text is escaped with ``inert``, since it may come from a message. Terminal libraries are imported only when they are
+needed, so that a supervisor starts quickly.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _json_stream: ContextVar[TextIO | None] = ContextVar("bothends_json_stream", def
 
 
 class WrongUse(ConfigError):
-    """The arguments of a command contradict each other."""
+    """Raised if the arguments of a command are invalid or contradict each other."""
 
 
 def _console(error: bool = False) -> Console:
@@ -67,7 +67,7 @@ def as_json(value: object) -> None:
 
 @contextmanager
 def only_json() -> Iterator[None]:
-    """Keeps stdout for ``as_json``. What the application prints, or logs there, goes to stderr."""
+    """Reserves stdout for ``as_json``. What the application prints or logs to stdout meanwhile goes to stderr."""
     token = _json_stream.set(sys.stdout)
     try:
         with redirect_stdout(sys.stderr):
@@ -77,12 +77,13 @@ def only_json() -> Iterator[None]:
 
 
 def say(text: str = "") -> None:
-    """Prints a sentence on stdout, without reading markup in it. Its commands are written as this project types them."""
+    """Prints text on stdout without interpreting markup. Any ``bothends`` command in it is rewritten to the form that the
+    user's project needs, such as ``manage.py bothends``."""
     echo(hint(text))
 
 
 def echo(text: str) -> None:
-    """Prints data on stdout, without reading markup or commands in it."""
+    """Prints data on stdout without interpreting markup, and without rewriting ``bothends`` commands in it."""
     _console().print(inert(text), markup=False)
 
 
@@ -90,7 +91,7 @@ def paint(text: str, *values: object, error: bool = False) -> None:
     """Prints one line with rich's markup. Each ``{}`` is replaced by a value, whose own text is not read as markup."""
     from rich.markup import escape
 
-    _console(error).print(inert(hint(text).format(*[escape(one) if isinstance(one, str) else one for one in values])))
+    _console(error).print(inert(hint(text).format(*[escape(value) if isinstance(value, str) else value for value in values])))
 
 
 def width() -> int:
@@ -106,21 +107,22 @@ def complain(what: str, fix: str | None = None) -> None:
 
 
 def app_options(app: str | None) -> str:
-    """Returns the end of a command that is printed for copying: `` --app APP``, or nothing if the user gave none or the
+    """Returns the suffix `` --app APP`` for a suggested command, or an empty string if the user gave no ``--app`` or the
     project's own command line needs none."""
     option = "" if app is None else f" --app {shlex.quote(app)}"
     return option if hint(f"bothends status{option}").endswith(option) else ""
 
 
 def with_app(command: str, app: str | None, sources: Collection[str] = ()) -> str:
-    """Does the same as ``copyable`` for a text that is one command."""
+    """Adds ``--app`` to a single suggested command, by the rules of ``copyable``."""
     return copyable(f"`{command}`", app, sources)[1:-1]
 
 
 def copyable(text: str, app: str | None, sources: Collection[str] = ()) -> str:
     """Adds ``--app`` to the commands in backticks, so that they work as printed. ``app`` is None if the user gave none.
 
-    A command that resends the events of another source than the application's ``sources`` is for another application.
+    An ``outbox resend`` command whose source is not among the application's ``sources`` stays as it is, because it must be run
+    in another application.
     """
 
     def completed(command: Command) -> Command:
@@ -134,13 +136,13 @@ def copyable(text: str, app: str | None, sources: Collection[str] = ()) -> str:
 
 
 def note(text: str) -> None:
-    """Prints a hint on stderr. The command goes on."""
+    """Prints a note on stderr, without ending the command."""
     _console(error=True).print(f"note: {inert(hint(text))}", markup=False)
 
 
 def note_cut(lists: Iterable[Sized], limit: int) -> None:
-    """Says that there may be more, if one of the lists that a command has read is as long as its ``--limit``."""
-    if any(len(one) >= limit for one in lists):
+    """Prints a note that there may be more rows, if any of the lists that a command has read is as long as its ``--limit``."""
+    if any(len(rows) >= limit for rows in lists):
         note(f"the list ends at its --limit of {limit}, so there may be more")
 
 
@@ -162,11 +164,11 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object] | Mapping[str,
 
 
 def for_names(rows: Iterable[Mapping[str, object]], *columns: str) -> tuple[str, ...]:
-    """Returns the columns for these rows. Scripts read them, so ``name`` is one only if a row is a task: else it is ``type``,
-    or as the last column left out."""
+    """Returns a table's columns, keeping ``name`` only if a row is a Django task. Otherwise ``name`` becomes ``type``, or is
+    left out if it is the last column, because scripts rely on the columns."""
     if any(row["name"] != row["type"] for row in rows):
         return columns
-    return tuple("type" if one == "name" else one for one in (columns[:-1] if columns[-1] == "name" else columns))
+    return tuple("type" if column == "name" else column for column in (columns[:-1] if columns[-1] == "name" else columns))
 
 
 def print_table(columns: Sequence[str], lines: Sequence[Sequence[str]], console: Console | None = None) -> None:
@@ -175,23 +177,25 @@ def print_table(columns: Sequence[str], lines: Sequence[Sequence[str]], console:
     from rich.table import Table
 
     console = console or _console()
-    made = Table(box=None, pad_edge=False, header_style="bold")
-    least = _GAP * (len(columns) - 1)
+    rich_table = Table(box=None, pad_edge=False, header_style="bold")
+    min_table_width = _GAP * (len(columns) - 1)
     for n, column in enumerate(columns):
         numeric = all(line[n].replace(".", "", 1).strip("-+").isdigit() or not line[n] for line in lines)
         longest = max(len(line[n]) for line in lines)
-        whole = numeric or column in _WHOLE
-        width = max(longest if whole else min(longest, _FOLDED_MIN), *map(len, column.split()))
-        least += width
-        header = column.replace(" ", "\n") if whole else column
-        made.add_column(header, justify="right" if numeric else "left", overflow="fold", no_wrap=whole, min_width=width)
+        unwrapped = numeric or column in _WHOLE
+        width = max(longest if unwrapped else min(longest, _FOLDED_MIN), *map(len, column.split()))
+        min_table_width += width
+        header = column.replace(" ", "\n") if unwrapped else column
+        rich_table.add_column(
+            header, justify="right" if numeric else "left", overflow="fold", no_wrap=unwrapped, min_width=width
+        )
     for line in lines:
-        made.add_row(*(escape(cell) for cell in line))
-    if least > console.width:  # closer together
-        made.padding = (0, 1, 0, 0)
-        least -= (_GAP - 1) * (len(columns) - 1)
-    console.width = max(least, console.width)
-    console.print(made, crop=False)
+        rich_table.add_row(*(escape(cell) for cell in line))
+    if min_table_width > console.width:  # too wide for the terminal, so narrow the gaps
+        rich_table.padding = (0, 1, 0, 0)
+        min_table_width -= (_GAP - 1) * (len(columns) - 1)
+    console.width = max(min_table_width, console.width)
+    console.print(rich_table, crop=False)
 
 
 def fields(values: Mapping[str, Any]) -> None:

@@ -18,8 +18,9 @@ from bothends.telemetry import logs
 __all__ = ["relay", "run", "work"]
 
 PROCESSES_MAX = 64
-_ITSELF = SimpleNamespace(name="supervisor", database=None, broker=None, relay_source=None)
-"""Stands for a service without settings in code. Importing ``Service`` would delay the children."""
+_PLACEHOLDER_SERVICE = SimpleNamespace(name="supervisor", database=None, broker=None, relay_source=None)
+"""A placeholder for a service without settings in code, used to resolve the supervisor's settings. Importing ``Service`` would
+delay the start of the children."""
 
 Consumers = Annotated[str, typer.Option("--consumers", help="Only these, with commas: stock,inventory.audit.")]
 Processes = Annotated[int, typer.Option("--processes", min=1, max=PROCESSES_MAX, help="Worker processes.")]
@@ -156,7 +157,7 @@ def _flags(
 
 def _supervise(
     early: list[SpareProcess],
-    given: str | None,
+    app: str | None,
     flags: dict[str, Any],
     *,
     service: str | None,
@@ -166,8 +167,8 @@ def _supervise(
     member: int | None = None,
     adopt: bool = False,
 ) -> None:
-    name = app_name(given)
-    settings = resolve(_ITSELF, {**flags, "database_url": None, "broker_url": None})
+    name = app_name(app)
+    settings = resolve(_PLACEHOLDER_SERVICE, {**flags, "database_url": None, "broker_url": None})
     first = member if member is not None else settings.member
     chosen = [c for c in consumers.split(",") if c]
     common = {
@@ -181,9 +182,9 @@ def _supervise(
         "metrics": settings.metrics_port is not None,
         "stuck_s": settings.stuck_s,
     }
-    tasks = [Task("relay", {**common, "role": "relay"})] if relays else []
+    assignments = [Task("relay", {**common, "role": "relay"})] if relays else []
     for n in range(workers):
-        tasks.append(
+        assignments.append(
             Task(
                 f"work-{n}",
                 {
@@ -196,14 +197,14 @@ def _supervise(
             )
         )
     check = {"service": service, "relays": relays, "workers": workers > 0, "consumers": chosen}
-    handles = _prepare(early, tasks, name, flags, check)
+    handles = _prepare(early, assignments, name, flags, check)
     logs.setup(settings.log_format, settings.log_level, role="supervisor", pid=os.getpid())
     if workers and not handles:
         from bothends.app import warn_without_handlers
 
-        tasks = tasks[:1]  # `run` for an application that only produces events
+        assignments = assignments[:1]  # `run` for an application that only produces events
         warn_without_handlers(name)
-    supervisor = Supervisor(tasks, stop_timeout_s=settings.stop_timeout_s, early=early, spares=settings.spares)
+    supervisor = Supervisor(assignments, stop_timeout_s=settings.stop_timeout_s, early=early, spares=settings.spares)
     if settings.metrics_port is None:
         raise typer.Exit(supervisor.run())
     from bothends.telemetry.port import serving
@@ -212,17 +213,19 @@ def _supervise(
         raise typer.Exit(supervisor.run())
 
 
-def _prepare(early: list[SpareProcess], tasks: list[Task], name: str, flags: dict[str, Any], check: dict[str, Any]) -> bool:
-    """Makes the first children import the application, and returns whether there is work for workers.
+def _prepare(
+    early: list[SpareProcess], assignments: list[Task], name: str, flags: dict[str, Any], check: dict[str, Any]
+) -> bool:
+    """Makes the first child processes import the application, and returns whether it has any work for workers.
 
-    One child checks the configuration. If it finds an error, this process loads the application itself, so that the error
-    is printed once and not by each child.
+    One child checks the configuration. If that child finds an error, this process loads the application itself, so that the
+    error is printed once and not by each child.
     """
     with contextlib.suppress(OSError):  # out of memory or process ids: the supervisor tries again, and logs it
-        while len(early) < len(tasks):
-            early.insert(0, spawn(tasks[0].module))
-    for task, one in zip(tasks, reversed(early), strict=False):
-        one.prepare({**task.task, "check": check})
+        while len(early) < len(assignments):
+            early.insert(0, spawn(assignments[0].module))
+    for assignment, spare in zip(assignments, reversed(early), strict=False):
+        spare.prepare({**assignment.payload, "check": check})
     answer = early[-1].answer() if early else CANNOT
     if answer == CANNOT:
         from bothends.app import load

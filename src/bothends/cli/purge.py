@@ -32,31 +32,33 @@ def purge(
     """Remove inbox rows older than their retention, and old history. Workers do the same by themselves."""
     total = operations.Purged()
     kept = dict[str, float | None]()
-    with console(app or app_option) as found:
+    with console(app or app_option) as app_console:
         ask("Remove what is older than its retention?", yes)
-        for one in found.app.chosen(service):
-            database, purged = found.database(one), operations.Purged()
+        for declared in app_console.app.chosen(service):
+            database, purged = app_console.database(declared), operations.Purged()
             keeps = {
-                found.app.full_name(consumer): operations.keep_of(consumer, found.broker(one) if consumer.topics else None)
-                for consumer in one.consumers.values()
+                app_console.app.full_name(consumer): operations.keep_of(
+                    consumer, app_console.broker(declared) if consumer.topics else None
+                )
+                for consumer in declared.consumers.values()
             }
             operations.purge(
                 database.connection,
                 database.store.admin,
                 keeps,
-                found.app.settings[one.name],
-                retentions=retentions_beside(found.app, one),
+                app_console.app.settings[declared.name],
+                retentions=retentions_beside(app_console.app, declared),
                 purged=purged,
                 history=history,
             )
             if purged.rows.total():
-                database.transact(partial(audit, database.store.admin, actor(by, reason), "purge", one.name, purged.rows))
+                database.transact(partial(audit, database.store.admin, actor(by, reason), "purge", declared.name, purged.rows))
             total.rows.update(purged.rows)
             total.longest_s = max(total.longest_s, purged.longest_s)
             kept |= keeps
-        for one in found.app.chosen(service):
-            if found.app.settings[one.name].broker_url and needs_broker(one):
-                expire(found.broker(one))
+        for declared in app_console.app.chosen(service):
+            if app_console.app.settings[declared.name].broker_url and needs_broker(declared):
+                expire(app_console.broker(declared))
     if json:
         as_json(
             {"removed": dict(sorted(total.rows.items())), "longest_transaction_s": round(total.longest_s, 4), "kept_s": kept}

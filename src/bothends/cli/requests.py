@@ -48,9 +48,13 @@ def show(
 
 
 def _read(app_: str | None, service: str | None, id: str | None, limit: int) -> list[dict[str, Any]]:
-    with console(app_) as found:
-        callers = {(found.database(one), one.source): None for one in found.app.chosen(service) if one.replies is not None}
+    with console(app_) as app_console:
+        callers = {
+            (app_console.database(caller), caller.source): None
+            for caller in app_console.app.chosen(service)
+            if caller.replies is not None
+        }
         lists = [database.ask(requests(database.store.admin, source, id=id, limit=limit)) for database, source in callers]
     if id is None:
         note_cut(lists, limit)
-    return [row for one in lists for row in one]
+    return [row for caller_rows in lists for row in caller_rows]

@@ -1,4 +1,4 @@
-"""``running``: lists the runs that are going on now."""
+"""``running``: lists the handlers, tasks and jobs that are running now."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ def running(
     json: Json = False,
 ) -> None:
     """List the handlers, tasks and jobs that run now, the longest running first."""
-    with console(app or app_option) as found:
-        places = found.places(consumer, service)
-        rows = longest_first([row for database, name in places for row in runs(found, database, name, service)])
+    with console(app or app_option) as app_console:
+        places = app_console.places(consumer, service)
+        rows = longest_first([row for database, name in places for row in runs(app_console, database, name, service)])
     if len(rows) > limit:
         note(f"these are the {limit} longest of {len(rows)} runs; a higher --limit shows more")
     if json:
@@ -35,7 +35,7 @@ def running(
 
 
 def print_long_runs(consumers: Sequence[ConsumerStatus], app: str | None) -> None:
-    """Prints the part of ``status``; nothing if no run is long."""
+    """Prints the table of long-running handlers for the ``status`` command, or nothing if there are none."""
     if rows := longest_first([row for consumer in consumers for row in consumer["long_runs"]]):
         say()
         _print(rows)

@@ -37,13 +37,13 @@ def list_(
     json: Json = False,
 ) -> None:
     """List the open instances, by key."""
-    with console(app_) as found:
+    with console(app_) as app_console:
         lists = [
-            [one.summary(row) for row in islice(one.rows("stuck" if stuck else "all" if all_ else "open"), limit)]
-            for one in chosen(found, saga, service)
+            [instances.summary(row) for row in islice(instances.rows("stuck" if stuck else "all" if all_ else "open"), limit)]
+            for instances in chosen(app_console, saga, service)
         ]
     output.note_cut(lists, limit)
-    rows = [row for one in lists for row in one]
+    rows = [row for saga_rows in lists for row in saga_rows]
     if json:
         output.as_json(rows)
         return
@@ -54,14 +54,14 @@ def list_(
 @app.command()
 def show(saga: Name, key: Key, app_: AppOption = None, json: Json = False) -> None:
     """Show one instance with its state, steps and timeline."""
-    with console(app_) as found:
-        one = Instances(found, saga).details(key)
+    with console(app_) as app_console:
+        instance = Instances(app_console, saga).details(key)
     if json:
-        output.as_json(one)
+        output.as_json(instance)
         return
-    steps = one.pop("steps")
-    timeline = [entry | {"sent": ", ".join(entry["sent"] + entry["emitted"])} for entry in one.pop("timeline")]
-    output.fields(one | {"waits_for": ", ".join(one["waits_for"])})
+    steps = instance.pop("steps")
+    timeline = [entry | {"sent": ", ".join(entry["sent"] + entry["emitted"])} for entry in instance.pop("timeline")]
+    output.fields(instance | {"waits_for": ", ".join(instance["waits_for"])})
     output.say()
     output.table(("step", "status", "given up", "trouble", "message id"), steps, empty="no steps")
     output.say()
@@ -80,8 +80,8 @@ def abort(
 ) -> None:
     """Abort instances, and undo their steps. One that has not started is dropped with its events. Exit 1 if one is refused."""
     rows: list[dict[str, str | None]] = []
-    with console(app_) as found:
-        instances = Instances(found, saga)
+    with console(app_) as app_console:
+        instances = Instances(app_console, saga)
         if AbortRequested not in instances.definition.handlers:
             output.note("the saga has no handler for AbortRequested, so no event tells others of the abort")
         output.ask(f"Abort {amount(len(keys), 'instance')} of {instances.name}?", yes)
@@ -110,8 +110,8 @@ def resolve(
     json: Json = False,
 ) -> None:
     """Say what became of a command that will never be answered. Its step is given up, and undone if it is done."""
-    with console(app_) as found:
-        instances = Instances(found, saga)
+    with console(app_) as app_console:
+        instances = Instances(app_console, saga)
         output.note("this does not stop the command; discard its dead letter first, or it can still have its effect")
         output.ask(f"Record that {step!r} of {key!r} is {'done' if done else 'not done'}?", yes)
         status = instances.resolve(key, step, actor(by, reason), is_done=done)
@@ -128,10 +128,11 @@ def check(saga: AnyName = None, app_: AppOption = None, service: ServiceOption =
     from bothends.explorer.findings.documents import as_dict
     from bothends.explorer.sagas import check_rows
 
-    with console(app_) as found, output.progress("instances", None) as bar:
-        name = found.app.name
+    with console(app_) as app_console, output.progress("instances", None) as bar:
+        name = app_console.app.name
         reports = [
-            check_rows(one.definition, one.rows("open"), found.app.redactor, bar) for one in chosen(found, saga, service)
+            check_rows(instances.definition, instances.rows("open"), app_console.app.redactor, bar)
+            for instances in chosen(app_console, saga, service)
         ]
     if json:
         output.as_json(as_dict(name, reports))

@@ -46,8 +46,8 @@ def list_(
 ) -> None:
     """List timers and delayed events, the first one due first."""
     search = Search(since, until, None if key is None else parse(key), _storable(name))
-    with console(app_) as found, progress("searching", None) as advance:
-        where = _places(found, service, source)
+    with console(app_) as app_console, progress("searching", None) as advance:
+        where = _places(app_console, service, source)
         page = scheduled.page(where, search, limit, after)
         rows = page["scheduled"]
         while page["searched_until"] is not None and len(rows) < limit:
@@ -90,12 +90,12 @@ def show(
     json: Json = False,
 ) -> None:
     """Show one timer or delayed event, with its headers and body."""
-    with console(app_) as found:
-        one = _find(_places(found, service, source), event_id, timer)
-        if one is None:
+    with console(app_) as app_console:
+        event = _find(_places(app_console, service, source), event_id, timer)
+        if event is None:
             raise NotThere(f"{timer or event_id!r} is not scheduled; `bothends scheduled list` shows what is")
-        [row] = scheduled.described([one])
-        body, headers = scheduled.content_of(one)
+        [row] = scheduled.described([event])
+        body, headers = scheduled.content_of(event)
     pairs = [[name, as_text(value) or shown(value)] for name, value in headers]
     if json:
         as_json({**row, "headers": pairs, "body": _text_of(body)})
@@ -126,10 +126,10 @@ def cancel(
 ) -> None:
     """Cancel a timer or delayed event, so that it is never published. Exit 1 if it is too late, has changed, or is gone."""
     who = actor(by, reason)
-    with console(app_) as found:
-        one = _find(_places(found, service, source), event_id, timer)
-        outcome = _steer(one, "Cancel {} for good?", steering.cancel_all, who, yes=yes)
-    _report(one, event_id, timer, outcome, app_, json=json)
+    with console(app_) as app_console:
+        event = _find(_places(app_console, service, source), event_id, timer)
+        outcome = _steer(event, "Cancel {} for good?", steering.cancel_all, who, yes=yes)
+    _report(event, event_id, timer, outcome, app_, json=json)
 
 
 @app.command()
@@ -146,14 +146,14 @@ def run(
 ) -> None:
     """Fire a timer or publish a delayed event now. Exit 1 if it is due anyway, or it has changed or is gone."""
     who = actor(by, reason)
-    with console(app_) as found:
-        one = _find(_places(found, service, source), event_id, timer)
-        outcome = _steer(one, "Publish {} now?", steering.run_now, who, yes=yes)
-    _report(one, event_id, timer, outcome, app_, json=json)
+    with console(app_) as app_console:
+        event = _find(_places(app_console, service, source), event_id, timer)
+        outcome = _steer(event, "Publish {} now?", steering.run_now, who, yes=yes)
+    _report(event, event_id, timer, outcome, app_, json=json)
 
 
-def _places(found: Console, service: str | None, source: str | None) -> Places:
-    return scheduled.places(found, found.databases(service), service, _storable(source))
+def _places(app_console: Console, service: str | None, source: str | None) -> Places:
+    return scheduled.places(app_console, app_console.databases(service), service, _storable(source))
 
 
 def _storable(text: str | None) -> str | None:
@@ -169,27 +169,27 @@ def _find(where: Places, event_id: str | None, timer: str | None) -> Found | Non
 
 
 def _steer(
-    one: Found | None, question: str, act: Callable[[Database, Entry, Actor], steering.Outcome], who: Actor, *, yes: bool
+    event: Found | None, question: str, act: Callable[[Database, Entry, Actor], steering.Outcome], who: Actor, *, yes: bool
 ) -> steering.Outcome:
-    if one is None:
+    if event is None:
         return steering.NOT_SCHEDULED
-    [row] = scheduled.described([one])
+    [row] = scheduled.described([event])
     of_key = "" if row["key"] is None else f" of key {row['key']!r}"
     ask(question.format(f"{row['name']}{of_key}, which is due at {row['due_at']},"), yes)
-    return act(one.database, one.entry, who)
+    return act(event.database, event.entry, who)
 
 
 def _report(
-    one: Found | None, event_id: str | None, timer: str | None, outcome: steering.Outcome, app_: str | None, *, json: bool
+    event: Found | None, event_id: str | None, timer: str | None, outcome: steering.Outcome, app_: str | None, *, json: bool
 ) -> None:
-    if one is not None:
-        event_id = one.entry.id
-        timer = one.entry.timer
-    said = f"{f'event {event_id}' if timer is None else f'timer {timer!r}'} {outcome.said}"
+    if event is not None:
+        event_id = event.entry.id
+        timer = event.entry.timer
+    summary = f"{f'event {event_id}' if timer is None else f'timer {timer!r}'} {outcome.said}"
     if json:
-        as_json({"id": event_id, "timer": timer, "outcome": outcome.outcome, "said": said})
+        as_json({"id": event_id, "timer": timer, "outcome": outcome.outcome, "said": summary})
     else:
-        echo(said)
+        echo(summary)
         if outcome is steering.NOT_SCHEDULED and event_id is not None:
             note(copyable("`bothends trace ID` tells what became of an event. For a timer's name, give --timer NAME", app_))
     raise typer.Exit(0 if outcome.is_done else 1)

@@ -32,13 +32,13 @@ def apply_(
 
     A downgrade (--to) drops tables with their rows: it says what would be lost, and asks.
     """
-    found = operations.tables_of(load(app_name(app_ or app_option)), service)
-    for notice in operations.not_rolling([tables.store for tables in found], to):
+    schemas = operations.tables_of(load(app_name(app_ or app_option)), service)
+    for notice in operations.not_rolling([tables.store for tables in schemas], to):
         note(notice)
-    if to is not None and not yes and (lost := operations.losses([tables.store for tables in found], to)):
+    if to is not None and not yes and (lost := operations.losses([tables.store for tables in schemas], to)):
         ask(f"{' '.join(lost)} Go on?", yes=False)  # once for all databases, before any is changed
     rows = []
-    for tables in found:  # each is told at once, since the next may be refused
+    for tables in schemas:  # print each result at once, since the next migration may be refused
         with progress(f"migrating the tables of {tables.service}", None):
             rows.append(row := operations.apply(tables, to))
         unchanged = "a later release has migrated the tables, and this one can run on them" if row["newer"] else "up to date"
@@ -60,15 +60,15 @@ def status_(
     """Show the version of the tables in each database. Exit 1 if this bothends cannot run on one."""
     rows = []
     for tables in operations.tables_of(load(app_name(app_ or app_option)), service):
-        found = schema.shape(tables.store)
+        shape = schema.shape(tables.store)
         rows.append(
             {
                 "service": tables.service,
                 "database": mask(tables.store.url),
                 **schema.status(tables.store)._asdict(),
-                "ok": found.problem() is None,
-                "oldest_code": found.oldest_code,
-                "problem": found.problem(),
+                "ok": shape.problem() is None,
+                "oldest_code": shape.oldest_code,
+                "problem": shape.problem(),
             }
         )
     if json:
@@ -111,10 +111,10 @@ def sql_(
 
 
 def _roles(text: str) -> list[tuple[str, str]]:
-    found = []
+    roles = []
     for part in filter(None, text.split(",")):
         what, _, role = part.partition("=")
         if what not in ("app", "relay", "work") or not role:
             raise WrongUse("--grants takes app=ROLE, relay=ROLE and work=ROLE, with commas")
-        found.append((role, what))
-    return found
+        roles.append((role, what))
+    return roles

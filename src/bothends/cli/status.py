@@ -36,9 +36,9 @@ def status(
 ) -> None:
     """Show how many events wait and how old they are, how far consumers are behind, what runs for long, what is parked and
     dead, and when the backlog will be done."""
-    with console(app or app_option) as found:
-        numbers = read(found, service, status_hooks())
-        keeps = any(one.outbox_keep is not None for one in found.app.services)
+    with console(app or app_option) as app_console:
+        numbers = read(app_console, service, status_hooks())
+        keeps = any(declared.outbox_keep is not None for declared in app_console.app.services)
     if json:
         as_json(json_fields.of_status(dict(numbers)))
         return
@@ -46,26 +46,26 @@ def status(
         if "error" in outbox:
             say(f"outbox {outbox['name']}: {outbox['error']}")
         else:
-            _say_outbox(outbox)
+            _print_outbox(outbox)
     say()
-    _say_consumers(numbers)
+    _print_consumers(numbers)
     for consumer in numbers["consumers"]:
-        _say_details(consumer, app or app_option)
+        _print_details(consumer, app or app_option)
     print_long_runs(numbers["consumers"], app or app_option)
-    _say_verified(numbers["consumers"], keeps=keeps)
+    _print_verified(numbers["consumers"], keeps=keeps)
     for group, records in numbers["abandoned"].items():
         say(
             f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; "
             f"if it is gone for good: bothends consumers forget {shlex.quote(group)}{app_options(app or app_option)}"
         )
-    said = {f"{outbox['name']}: {outbox['error']}" for outbox in numbers["outboxes"] if "error" in outbox}
+    already_printed = {f"{outbox['name']}: {outbox['error']}" for outbox in numbers["outboxes"] if "error" in outbox}
     for problem in numbers["problems"]:
-        if problem not in said:
+        if problem not in already_printed:
             say(problem)
     _note_warnings(numbers, app or app_option)
 
 
-def _say_outbox(outbox: OutboxStatus) -> None:
+def _print_outbox(outbox: OutboxStatus) -> None:
     where = " for a relay" if outbox["debezium"] else "" if outbox["in_log_bytes"] is None else " in the table"
     timers = f", {amount(outbox['timers'], 'timer')}" if outbox["timers"] else ""
     say(
@@ -73,7 +73,7 @@ def _say_outbox(outbox: OutboxStatus) -> None:
         f"{outbox['delayed']} delayed{timers}; in {outbox['in_per_s']}/s, out {outbox['out_per_s']}/s, "
         f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}"
     )
-    _say_sources(outbox)
+    _print_sources(outbox)
     for trouble in outbox["troubles"]:
         say(f"  {trouble['what']}")
     table(
@@ -83,7 +83,7 @@ def _say_outbox(outbox: OutboxStatus) -> None:
     )
 
 
-def _say_consumers(numbers: AppStatus) -> None:
+def _print_consumers(numbers: AppStatus) -> None:
     """Prints the table of consumers, and names those that no worker of this application serves."""
     table(
         ("consumer", "lag", "handled/s", "drained", "parked keys", "parked", "held", "dead", "oldest dead", "owner"),
@@ -112,12 +112,13 @@ def _say_consumers(numbers: AppStatus) -> None:
             say(f"{state}: {', '.join(names)}")
     if names := [consumer["consumer"] for consumer in numbers["consumers"] if not consumer["declared"]]:
         say(f"not declared in this application: {', '.join(names)}")
-    for one in numbers["left_behind"]:
-        say(f"{one['where']}: {one['what']}")
+    for finding in numbers["left_behind"]:
+        say(f"{finding['where']}: {finding['what']}")
 
 
-def _say_details(consumer: ConsumerStatus, app: str | None) -> None:
-    """Prints what the table has no column for."""
+def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
+    """Prints the details of a consumer's status that have no column in the table: its job, problems, waits and ignored
+    types."""
     if job := consumer.get("job"):
         say(
             f"job {consumer['consumer']} ({job['schedule']}): last success {job['last_success'] or 'none'}, "
@@ -138,11 +139,13 @@ def _say_details(consumer: ConsumerStatus, app: str | None) -> None:
             f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: its "
             "process crashed repeatedly while it ran, so the other handlers there wait until it ends"
         )
-    if ignored := [f"{one['type']} ({duration(one['age_s'])} ago)" for one in consumer["ignored_types"]]:
+    if ignored := [
+        f"{ignored_type['type']} ({duration(ignored_type['age_s'])} ago)" for ignored_type in consumer["ignored_types"]
+    ]:
         missing = consumer["never_received_types"]
         say(
-            f"{consumer['consumer']} ignored types without a handler: {_some(ignored)}"
-            + (f"; never received: {_some(missing)}" if missing else "")
+            f"{consumer['consumer']} ignored types without a handler: {_first_types(ignored)}"
+            + (f"; never received: {_first_types(missing)}" if missing else "")
         )
         say(
             "  to handle them once they have a handler: "
@@ -150,8 +153,9 @@ def _say_details(consumer: ConsumerStatus, app: str | None) -> None:
         )
 
 
-def _say_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
-    """Prints nothing for an application that neither ``keeps`` events nor gets manifests."""
+def _print_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
+    """Prints how far each consumer has verified, by manifests, that no event was lost. Prints nothing if the application
+    neither ``keeps`` published events nor receives manifests."""
     if not keeps and not any(consumer["verified"] for consumer in consumers):
         return
     say()
@@ -160,16 +164,16 @@ def _say_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
         [
             [
                 consumer["consumer"],
-                one["topic"],
-                one["source"],
-                one["since"],
-                f"{one['until']} ({duration(one['age_s'])} ago{', the last' if one['ended'] else ''})",
-                one["missing"],
-                one["manifests_missing"],
-                one["unverified"],
+                verified["topic"],
+                verified["source"],
+                verified["since"],
+                f"{verified['until']} ({duration(verified['age_s'])} ago{', the last' if verified['ended'] else ''})",
+                verified["missing"],
+                verified["manifests_missing"],
+                verified["unverified"],
             ]
             for consumer in consumers
-            for one in consumer["verified"]
+            for verified in consumer["verified"]
         ],
         empty="nothing is verified yet",
     )
@@ -179,16 +183,16 @@ def _say_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
 
 
 def _note_warnings(numbers: AppStatus, app: str | None) -> None:
-    for one in numbers["warnings"]:
-        note(f"{one['where']}: {one['what']}; {copyable(one['fix'], app)}")
+    for warning in numbers["warnings"]:
+        note(f"{warning['where']}: {warning['what']}; {copyable(warning['fix'], app)}")
 
 
-def _some(types: list[str]) -> str:
+def _first_types(types: list[str]) -> str:
     more = len(types) - _TYPES_SHOWN
     return ", ".join(types[:_TYPES_SHOWN]) + (f" and {more} more (see --json)" if more > 0 else "")
 
 
-def _say_sources(outbox: OutboxStatus) -> None:
+def _print_sources(outbox: OutboxStatus) -> None:
     """Prints from where the relays read, with the reason if it is not the table, and how much log their slots retain."""
     reading = Counter((relay["source"], relay["reason"]) for relay in outbox["relays"])
     for (source, reason), count in sorted(reading.items()):
@@ -215,7 +219,8 @@ def _outbox_drained(outbox: OutboxStatus) -> str:
 
 
 def _drained(left: float | None, set_aside: int) -> str:
-    """Says when the readable backlog will be done. Held and parked messages are left out, since their time is unknown."""
+    """Describes when a backlog will be drained, given the estimated seconds ``left``. ``set_aside`` counts held and parked
+    messages, which the estimate leaves out, since their time is unknown."""
     if left is None:
         return "not draining"
     if left == 0 and set_aside:
@@ -230,13 +235,13 @@ def health(
     json: Json = False,
 ) -> None:
     """Show problems that need attention now, each with its fix. Exit 1 if there is one."""
-    with console(app or app_option) as found:
-        numbers = read(found, service, status_hooks())
+    with console(app or app_option) as app_console:
+        numbers = read(app_console, service, status_hooks())
         unreachable = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
-        sources = {one.source for one in found.app.chosen(None)}
+        sources = {declared.source for declared in app_console.app.chosen(None)}
         problems = [
-            one._replace(fix=copyable(one.fix, app or app_option, sources))
-            for one in findings(numbers, status_hooks()) + command_findings(found, service, unreachable)
+            finding._replace(fix=copyable(finding.fix, app or app_option, sources))
+            for finding in findings(numbers, status_hooks()) + command_findings(app_console, service, unreachable)
         ]
     if json:
         as_json({"ok": not problems, "findings": [problem.as_json() for problem in problems], "warnings": numbers["warnings"]})
@@ -276,8 +281,8 @@ def config(
             }
         )
         return
-    for one in chosen:
-        say(f"service {one.name}")
-        table(("setting", "value", "from"), shown(loaded.settings[one.name]))
+    for declared in chosen:
+        say(f"service {declared.name}")
+        table(("setting", "value", "from"), shown(loaded.settings[declared.name]))
     for name in unknown:
         say(f"{name} sets nothing: no setting has this name")

@@ -32,13 +32,13 @@ def check_(
     and each service's default topic. On a broker with queues also check each consumer's. Exit 1 if one that is needed is
     missing."""
     rows: list[dict[str, Any]] = []
-    with console(app_ or app_option) as found:
-        for one, name, use in operations.in_use(found, service, note):
-            state = found.answering_broker(one).topic(name)
+    with console(app_ or app_option) as app_console:
+        for declared, name, use in operations.in_use(app_console, service, note):
+            state = app_console.answering_broker(declared).topic(name)
             rows.append(
                 {
                     "topic": name,
-                    "service": one.name,
+                    "service": declared.name,
                     "used_by": use.by,
                     "state": state.state,
                     "partitions": state.partitions,
@@ -46,20 +46,20 @@ def check_(
                     "needed": use.needed and not (use.may_be_missing and state.state == "missing"),
                 }
             )
-        for own in (*consumer_queues(found, service), *manifest_queues(found, service)):
-            queue = own.queues.state(own.group, own.topic)
+        for consumer_queue in (*consumer_queues(app_console, service), *manifest_queues(app_console, service)):
+            queue = consumer_queue.queues.state(consumer_queue.group, consumer_queue.topic)
             rows.append(
                 {
-                    "topic": own.topic,
-                    "service": own.consumer.service.name,
-                    "used_by": f"the queue of {own.group}",
+                    "topic": consumer_queue.topic,
+                    "service": consumer_queue.consumer.service.name,
+                    "used_by": f"the queue of {consumer_queue.group}",
                     "state": "missing" if queue is None else "broken" if queue.broken else "ok",
                     "partitions": 1,
                     "detail": "" if queue is None else queue.broken or queue.name,
                     "needed": True,
                 }
             )
-        rows += (dropped := _unread_rows(found, service))
+        rows += (dropped := _unread_rows(app_console, service))
     if json:
         as_json(rows)
     else:
@@ -84,9 +84,10 @@ def check_(
     raise typer.Exit(0 if all(r["state"] == "ok" or not r["needed"] for r in rows) else 1)
 
 
-def _unread_rows(found: Console, service: str | None) -> list[dict[str, Any]]:
-    """They fail no check, which may run before a deploy, while the release that is running still reads these queues."""
-    groups = {own.group: own.consumer for own in consumer_queues(found, service)}
+def _unread_rows(app_console: Console, service: str | None) -> list[dict[str, Any]]:
+    """Returns the rows of ``topics check`` for queues that their consumer no longer reads. They do not fail the check, because
+    it may run before a deployment, while the running release still reads these queues."""
+    groups = {queue.group: queue.consumer for queue in consumer_queues(app_console, service)}
     return [
         {
             "topic": topic,
@@ -98,7 +99,7 @@ def _unread_rows(found: Console, service: str | None) -> list[dict[str, Any]]:
             "needed": False,
         }
         for group, consumer in groups.items()
-        for topic, state in unread(consumer, group, found.answering_broker(consumer.service), note).items()
+        for topic, state in unread(consumer, group, app_console.answering_broker(consumer.service), note).items()
     ]
 
 
@@ -111,26 +112,29 @@ def create_(
 ) -> None:
     """Create the missing topics of APP: those that its code declares, and those of events that wait in its outbox. On a
     broker with queues also create each consumer's, which gets the events that are published from then on."""
-    with console(app_ or app_option) as found:
-        made, there = _create(found, service)
+    with console(app_ or app_option) as app_console:
+        created, existing = _create(app_console, service)
     if json:
-        as_json({"created": made, "there": there})
+        as_json({"created": created, "there": existing})
     else:
-        say(f"created: {', '.join(made) or 'none'}; there already: {', '.join(there) or 'none'}")
+        say(f"created: {', '.join(created) or 'none'}; there already: {', '.join(existing) or 'none'}")
 
 
-def _create(found: Console, service: str | None) -> tuple[list[str], list[str]]:
-    """Returns what was created, and what was there."""
-    made: list[str] = []
-    there: list[str] = []
-    check_no_relay(found, list(consumer_queues(found, service)))
-    for one, name, use in operations.in_use(found, service, note):
-        if use.needed and name not in made + there:
-            partitions = operations.partitions_of(name, found.app.settings[one.name].partitions)
-            (made if found.answering_broker(one).create_topic(name, partitions) else there).append(name)
-    for own in (*consumer_queues(found, service), *manifest_queues(found, service)):
-        (made if own.queues.create(own.group, own.topic) else there).append(f"the queue of {own.group} for {own.topic}")
-    return made, there
+def _create(app_console: Console, service: str | None) -> tuple[list[str], list[str]]:
+    """Creates the application's missing topics and queues. Returns the names of those created, and of those that already
+    existed."""
+    created: list[str] = []
+    existing: list[str] = []
+    check_no_relay(app_console, list(consumer_queues(app_console, service)))
+    for declared, name, use in operations.in_use(app_console, service, note):
+        if use.needed and name not in created + existing:
+            partitions = operations.partitions_of(name, app_console.app.settings[declared.name].partitions)
+            (created if app_console.answering_broker(declared).create_topic(name, partitions) else existing).append(name)
+    for queue in (*consumer_queues(app_console, service), *manifest_queues(app_console, service)):
+        (created if queue.queues.create(queue.group, queue.topic) else existing).append(
+            f"the queue of {queue.group} for {queue.topic}"
+        )
+    return created, existing
 
 
 @app.command("recover")
@@ -145,20 +149,24 @@ def recover_(
     """Go on with a broker that has lost its topics, or with another broker: create the topics and queues of APP, move its
     outboxes to this broker, and let its consumers begin at the first record wherever their position is gone. Stop relays and
     workers first. `outbox resend --first` then brings back the events."""
-    with console(app_) as found:
-        broker_recovery.check_stopped(found, service)
-        services = [one for one in found.app.chosen(service) if operations.needs_broker(one)]
-        urls = sorted({mask(found.answering_broker(one).url) for one in services})
+    with console(app_) as app_console:
+        broker_recovery.check_stopped(app_console, service)
+        services = [declared for declared in app_console.app.chosen(service) if operations.needs_broker(declared)]
+        urls = sorted({mask(app_console.answering_broker(declared).url) for declared in services})
         ask(f"Go on with the broker {', '.join(urls)}?", yes)
-        made, _ = _create(found, service)
+        created, _ = _create(app_console, service)
         who = actor(by, reason)
-        moved = [one.name for one in services if broker_recovery.adopt(found.database(one), found.answering_broker(one), who)]
-        reset = [name for one in services for name in broker_recovery.restart_consumers(found, one, who)]
+        moved = [
+            declared.name
+            for declared in services
+            if broker_recovery.adopt(app_console.database(declared), app_console.answering_broker(declared), who)
+        ]
+        reset = [name for declared in services for name in broker_recovery.restart_consumers(app_console, declared, who)]
     if json:
-        as_json({"created": made, "moved": moved, "reset": reset})
+        as_json({"created": created, "moved": moved, "reset": reset})
         return
     say(
-        f"created: {', '.join(made) or 'none'}; outboxes moved: {', '.join(moved) or 'none'}; consumers reset: "
+        f"created: {', '.join(created) or 'none'}; outboxes moved: {', '.join(moved) or 'none'}; consumers reset: "
         f"{', '.join(reset) or 'none'}"
     )
     say(
@@ -179,14 +187,14 @@ def resources_(
 ) -> None:
     """Print what `topics create` would make at a broker with queues, and the least rights of relays and workers, for teams that
     create them with Terraform or the like."""
-    with console(app_ or app_option) as found:
-        listed = resources(found, service, note)
+    with console(app_ or app_option) as app_console:
+        listed = resources(app_console, service, note)
     if json:
-        as_json([one._asdict() for one in listed])
+        as_json([resource._asdict() for resource in listed])
         return
-    for one in listed:
-        say(f"{one.kind} {one.name}")
-        for name, value in one.settings.items():
+    for resource in listed:
+        say(f"{resource.kind} {resource.name}")
+        for name, value in resource.settings.items():
             say(f"  {name} = {value}")
 
 
@@ -201,10 +209,10 @@ def delete_(
 ) -> None:
     """Delete topics of APP with every event in them, and the consumer groups of APP that read no other topic. For test
     environments: nothing brings the events back. Stop relays and workers first."""
-    with console(app_) as found:
-        users = operations.users_of(found, topics, note)
+    with console(app_) as app_console:
+        users = operations.users_of(app_console, topics, note)
         ask(f"Delete {', '.join(sorted(users))}, with every event in them?", yes)
-        groups = operations.delete(found, users, actor(by, reason))
+        groups = operations.delete(app_console, users, actor(by, reason))
     if json:
         as_json({"deleted": sorted(users), "groups": groups})
     else:
@@ -222,10 +230,10 @@ def map_(
 ) -> None:
     """Show which services add each event, according to the topics' newest records, and which consumers of APP handle it.
     Other applications may handle it too."""
-    with console(app_ or app_option) as found:
-        flows = operations.flows(found, service, newest)
-        name = found.app.name
-        if not all(map(found.has_positions, found.app.chosen(service))):
+    with console(app_ or app_option) as app_console:
+        flows = operations.flows(app_console, service, newest)
+        name = app_console.app.name
+        if not all(map(app_console.has_positions, app_console.app.chosen(service))):
             note("a broker with queues keeps no log, so it does not show who adds an event")
     if json:
         as_json([flow._asdict() for flow in flows])

@@ -16,7 +16,7 @@ from bothends.deprecated import json_fields
 __all__ = ["trace"]
 
 SHOWN_MAX = 20
-"""Events of a key that are shown, the latest."""
+"""Largest number of a key's events that are shown. The latest are chosen."""
 
 
 def trace(
@@ -31,16 +31,16 @@ def trace(
     caused."""
     if (event_id is None) == (key is None):
         raise WrongUse("trace takes one event's ID, or --key KEY")
-    with console(app) as found:
+    with console(app) as app_console:
         if event_id is not None:
-            rows = of_event(found, service, event_id)
+            rows = of_event(app_console, service, event_id)
             if json:
                 as_json(json_fields.of_trace(rows))
             elif rows:
                 _say(rows)
             else:
                 say(f"nothing is known of {event_id}: it was never added, or it was purged since")
-                if any(one.outbox_keep is not None for one in found.app.services):
+                if any(declared.outbox_keep is not None for declared in app_console.app.services):
                     say(
                         "or it was lost on its way: `bothends missing list` names such events, and `bothends outbox resend "
                         "--id ID --all-consumers --dry-run` searches the kept ones"
@@ -48,16 +48,16 @@ def trace(
             return
         assert key is not None
         with progress("reading topics", None) as advance:
-            events = of_key(found, service, parse(key), newest, advance=advance, note=note)
-        shown = [{**event._asdict(), "trace": of_event(found, service, event.id)} for event in events[-SHOWN_MAX:]]
+            events = of_key(app_console, service, parse(key), newest, advance=advance, note=note)
+        shown = [{**event._asdict(), "trace": of_event(app_console, service, event.id)} for event in events[-SHOWN_MAX:]]
     if json:
         as_json(shown)
         if len(events) > len(shown):
             note(f"these are the latest {SHOWN_MAX} of at least {len(events)} events")
         return
-    for one in shown:
-        say(f"{one['type']}  {one['id']}  ({one['where']})")
-        _say(one["trace"], "  ")
+    for traced in shown:
+        say(f"{traced['type']}  {traced['id']}  ({traced['where']})")
+        _say(traced["trace"], "  ")
     if len(events) > len(shown):
         say(copyable(f"and at least {len(events) - len(shown)} earlier ones; `bothends trace ID` shows one", app))
     if not events:

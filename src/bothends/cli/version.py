@@ -1,4 +1,5 @@
-"""Says which bothends this is. People install from the main branch, so the commit tells apart what the version does not."""
+"""Describes the installed version of bothends. People install from the main branch, so the commit distinguishes builds with the
+same version number."""
 
 from __future__ import annotations
 
@@ -21,11 +22,11 @@ def described() -> str:
 
 
 def _commit() -> str | None:
-    """Returns the commit that the installer has noted (PEP 610). Looks only beside this package: another installation on
-    the path says nothing about it."""
+    """Returns the git commit that the installer recorded for this package (PEP 610), or None. Looks only beside this package,
+    since another installation on the path may have another commit."""
     for installed in distributions(name="bothends", path=[str(Path(bothends.__file__).parents[1])]):
         try:
             return str(json.loads(installed.read_text("direct_url.json") or "{}")["vcs_info"]["commit_id"])
-        except (ValueError, LookupError, TypeError):  # from a wheel or a folder, or the note is damaged
+        except (ValueError, LookupError, TypeError):  # installed from a wheel or a folder, or the file is damaged
             return None
     return None

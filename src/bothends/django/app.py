@@ -1,4 +1,5 @@
-"""The application that the command line loads: ``--app bothends.django.app``, with ``DJANGO_SETTINGS_MODULE`` set."""
+"""The Django project as an application for the command line: ``--app bothends.django.app``, with ``DJANGO_SETTINGS_MODULE``
+set."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Starts the app: reads its setting, and imports ``handlers.py`` of each installed app."""
+"""Configures the Django app: reads the setting ``BOTHENDS``, and imports ``handlers.py`` of each installed app."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ class BothendsConfig(AppConfig):
         try:
             project_service()
         except ConfigError:
-            return  # `collectstatic` must work with the settings of a build; the checks, and each use of the app, report it
+            # `collectstatic` must work with the incomplete settings of a build. The system checks, and each use of the app,
+            # report the error.
+            return
         reword_hints(partial(for_manage_py, configured().service, configured().alias))
         post_migrate.connect(table_resets.create_without_migrations, sender=self)
         tasks.declare_queues()

@@ -19,11 +19,12 @@ __all__ = ["new_connections"]
 
 @contextmanager
 def new_connections(is_current: Callable[[], bool], watch: Callable[[str, object], None]) -> Iterator[None]:
-    """Gives this thread new connections, which open at their first statement and are closed after the block. So the block
-    leaves nothing for the next run. ``watch`` gets the alias and the text of each statement.
+    """Gives this thread new Django connections, which open at their first statement and are closed after the block, so that no
+    state reaches the next run. ``watch`` is called with the alias and the text of each statement.
 
     Once ``is_current`` returns False, statements and commits are refused, since another run may have begun. Raises
-    TransactionManagementError if the block leaves a transaction open."""
+    TransactionManagementError if the block leaves a transaction open.
+    """
     thread = threading.get_ident()
     is_over = False
 
@@ -37,33 +38,35 @@ def new_connections(is_current: Callable[[], bool], watch: Callable[[str, object
 
     def judge(alias: str, sql: object) -> None:
         admit()
-        if is_over or threading.get_ident() != thread or alias not in connections.settings:  # a copy may have any alias
+        # a copy of a connection may have any alias
+        if is_over or threading.get_ident() != thread or alias not in connections.settings:
             return
         watch(alias, sql)
-        if "commit" not in vars(own := connections[alias]):
-            vars(own)["commit"] = partial(commit, own.commit)
+        if "commit" not in vars(connection := connections[alias]):
+            vars(connection)["commit"] = partial(commit, connection.commit)
 
-    aside = _take_all()
-    judging = JUDGE.set(judge)
+    previous_connections = _detach_connections()
+    token = JUDGE.set(judge)
     try:
         yield
-        for one in connections.all(initialized_only=True):
-            if is_left_open(one):
+        for connection in connections.all(initialized_only=True):
+            if is_left_open(connection):
                 raise transaction.TransactionManagementError(
-                    f"the task has left a transaction open on {one.alias!r}, whose writes are rolled back; use `with atomic():`"
+                    f"the task has left a transaction open on {connection.alias!r}, whose writes are rolled back; "
+                    "use `with atomic():`"
                 )
     finally:
         is_over = True
-        JUDGE.reset(judging)
+        JUDGE.reset(token)
         with ExitStack() as closing:
-            for one in _take_all():
-                closing.callback(one.close)
-            for one in aside:
-                connections[one.alias] = one
+            for connection in _detach_connections():
+                closing.callback(connection.close)
+            for connection in previous_connections:
+                connections[connection.alias] = connection
 
 
-def _take_all() -> list[Any]:
+def _detach_connections() -> list[Any]:
     taken = connections.all(initialized_only=True)
-    for one in taken:
-        del connections[one.alias]
+    for connection in taken:
+        del connections[connection.alias]
     return list(taken)

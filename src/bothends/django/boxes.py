@@ -33,7 +33,8 @@ def _connection(using: str | None) -> Any:
 
 
 def _transaction(using: str | None, instead: str = "add its events with ctx.emit") -> Any:
-    """Returns the handler's ``ctx``, so that its events name their cause, and else the connection."""
+    """Returns the transaction to write in: inside a handler its ``ctx``, so that new events record their cause, and otherwise
+    Django's connection. Raises EffectNotAllowed in an ``async def`` handler."""
     connection = _connection(using)
     ctx = HANDLER.get()
     if isinstance(ctx, AsyncContext):

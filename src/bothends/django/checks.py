@@ -19,22 +19,24 @@ __all__ = ["before_use", "of_servers", "of_settings"]
 
 _LEVELS = {"error": checks.ERROR, "warning": checks.WARNING, "unknown": checks.INFO}
 _OUTAGE_S = 3 * 86_400
-"""As in ``bothends doctor``."""
+"""The longest outage that topics must outlast, in seconds. The same as the default of ``bothends doctor``."""
 
 
 def before_use(databases: Sequence[str] | None = None, **_: Any) -> list[checks.CheckMessage]:
-    """Stops the commands that name the databases which they use: ``migrate``, ``test``, ``check --database`` and ours."""
+    """System check that reports configuration faults as errors, for the commands that name the databases they use: ``migrate``,
+    ``test``, ``check --database`` and ``bothends``."""
     return list(_faults(checks.ERROR)) if databases else []
 
 
 def of_settings(**_: Any) -> list[checks.CheckMessage]:
-    """Only warns, since a build runs commands without its database and its secrets."""
+    """System check of the settings, run for every command. It reports faults only as warnings, since a build runs commands
+    without its database and its secrets."""
     faults = list(_faults(checks.WARNING))
-    return faults + (list(_doubts()) if _is_usable(faults) else [])
+    return faults + (list(_risky_settings()) if _is_usable(faults) else [])
 
 
 def _is_usable(faults: Iterable[checks.CheckMessage]) -> bool:
-    return all(one.id == "bothends.E001" for one in faults)
+    return all(fault.id == "bothends.E001" for fault in faults)
 
 
 def _faults(level: int) -> Iterator[checks.CheckMessage]:
@@ -57,7 +59,7 @@ def _faults(level: int) -> Iterator[checks.CheckMessage]:
         yield checks.CheckMessage(level, str(error), id="bothends.E002")
 
 
-def _doubts() -> Iterator[checks.CheckMessage]:
+def _risky_settings() -> Iterator[checks.CheckMessage]:
     alias = configured().alias
     if (
         getattr(connections[alias].settings_dict["OPTIONS"].get("isolation_level"), "name", "READ_COMMITTED")
@@ -85,7 +87,7 @@ def _doubts() -> Iterator[checks.CheckMessage]:
 
 
 def of_servers(databases: Sequence[str] | None = None, **_: Any) -> list[checks.CheckMessage]:
-    """Returns the findings of ``bothends doctor``. The id of each is ``bothends.`` and its rule."""
+    """System check that returns the findings of ``bothends doctor``. The id of each is ``bothends.`` followed by its rule."""
     if not databases or not _is_usable(_faults(checks.ERROR)) or configured().alias not in databases:
         return []
     from bothends.admin.console import Console

@@ -25,6 +25,8 @@ _OPTIONS = inspect.signature(Service).parameters.keys() - {"name", "database", "
 
 
 class Configured(NamedTuple):
+    """The validated contents of the Django setting ``BOTHENDS``."""
+
     service: str
     alias: str
     broker: str | None
@@ -35,22 +37,25 @@ class Configured(NamedTuple):
 @cache
 def configured() -> Configured:
     """Returns the setting ``BOTHENDS``, which is read once. Raises ConfigError."""
-    given = getattr(settings, "BOTHENDS", None)
-    if not isinstance(given, Mapping) or not given.get("SERVICE"):
+    setting = getattr(settings, "BOTHENDS", None)
+    if not isinstance(setting, Mapping) or not setting.get("SERVICE"):
         raise ConfigError('the settings name no service; add BOTHENDS = {"SERVICE": "shop"}, with a name that will stay')
-    for key, value in given.items():
+    for key, value in setting.items():
         if key not in _KEYS:
             raise ConfigError(f"BOTHENDS has no key {key!r}; there are {', '.join(_KEYS)}")
         if value is not None and not isinstance(value, _KEYS[key]):
             raise ConfigError(f"BOTHENDS[{key!r}] is a {type(value).__name__}; give a {_KEYS[key].__name__}")
-    found = Configured(
-        given["SERVICE"], given.get("DATABASE") or DEFAULT_DB_ALIAS, given.get("BROKER") or None, given.get("OPTIONS") or {}
+    parsed = Configured(
+        setting["SERVICE"],
+        setting.get("DATABASE") or DEFAULT_DB_ALIAS,
+        setting.get("BROKER") or None,
+        setting.get("OPTIONS") or {},
     )
-    if found.alias not in settings.DATABASES:
+    if parsed.alias not in settings.DATABASES:
         raise ConfigError(f"BOTHENDS['DATABASE'] is no alias of DATABASES; give one of {', '.join(settings.DATABASES)}")
-    if unknown := sorted(found.options.keys() - _OPTIONS):
+    if unknown := sorted(parsed.options.keys() - _OPTIONS):
         raise ConfigError(f"BOTHENDS['OPTIONS'] has no key {unknown[0]!r}; there are {', '.join(sorted(_OPTIONS))}")
-    return found
+    return parsed
 
 
 def database_url(alias: str) -> str:
@@ -58,7 +63,8 @@ def database_url(alias: str) -> str:
 
 
 class _ProjectService(Service):
-    """Asks Django for its URLs each time, since a test run switches to another database after the start."""
+    """The Service of a Django project. It asks Django for the database and broker URLs at each access, since a test run
+    switches to another database after start-up."""
 
     @property
     def database(self) -> str | None:
@@ -86,7 +92,7 @@ class _ProjectService(Service):
         }
 
     def _framework(self) -> object:
-        """Serves the crash explorer."""
+        """Returns the adapter through which the crash explorer uses Django's ORM."""
         from bothends.django.crash_explorer import ExploredProject
 
         return ExploredProject(configured().alias)
@@ -95,17 +101,17 @@ class _ProjectService(Service):
 @cache
 def project_service() -> Service:
     """Returns the one Service of the project. Raises ConfigError."""
-    found = configured()
-    service = _ProjectService(found.service, broker=found.broker, **found.options)
-    service.orm = lambda consumer: orm_for(consumer, found.alias)
+    setting = configured()
+    service = _ProjectService(setting.service, broker=setting.broker, **setting.options)
+    service.orm = lambda consumer: orm_for(consumer, setting.alias)
     return service
 
 
 def keeps_own_topics() -> bool:
-    """Returns whether the database is the broker, and bothends makes the topics: there is no operator of a broker who would.
-    Raises ConfigError."""
+    """Returns whether the project's database is also its broker and bothends creates the topics itself, since no broker
+    operator would. Raises ConfigError."""
     if configured().broker is not None:
         return False
-    found = resolve(project_service())
-    is_own = found.origins["broker_url"].startswith("Service(")
-    return is_own and (found.create_topics or found.origins["create_topics"] == "default")
+    resolved = resolve(project_service())
+    uses_database = resolved.origins["broker_url"].startswith("Service(")
+    return uses_database and (resolved.create_topics or resolved.origins["create_topics"] == "default")

@@ -18,7 +18,7 @@ __all__ = ["ExploredProject"]
 
 
 class ExploredProject:
-    """Implements ``explorer.world.frameworks.Framework``."""
+    """Adapts a Django project to the crash explorer. Implements ``explorer.world.frameworks.Framework``."""
 
     def __init__(self, alias: str) -> None:
         self._alias = alias
@@ -33,13 +33,14 @@ class ExploredProject:
 
     @contextmanager
     def moved_to(self, url: str) -> Iterator[None]:
-        """Puts the open connections of all aliases aside, since the explorer only notices those that are opened."""
-        aside = {alias: connections[alias] for alias in connections}
-        own = connections.settings[self._alias]
-        connections.settings[self._alias] = own | {
+        """Points the service's alias at the scratch database ``url`` during the block, and migrates that database. The open
+        connections of all aliases are set aside, since the explorer only notices newly opened ones."""
+        previous_connections = {alias: connections[alias] for alias in connections}
+        original_settings = connections.settings[self._alias]
+        connections.settings[self._alias] = original_settings | {
             "NAME": url.removeprefix("sqlite:///") if url.startswith("sqlite:") else urlsplit(url).path[1:],
             "CONN_MAX_AGE": 0,
-            "OPTIONS": {name: value for name, value in own["OPTIONS"].items() if name != "pool"},
+            "OPTIONS": {name: value for name, value in original_settings["OPTIONS"].items() if name != "pool"},
         }
         try:
             self.forget()
@@ -48,10 +49,10 @@ class ExploredProject:
             yield
         finally:
             connections.close_all()
-            connections.settings[self._alias] = own
-            for alias, connection in aside.items():
+            connections.settings[self._alias] = original_settings
+            for alias, connection in previous_connections.items():
                 connections[alias] = connection
-            if apps.is_installed("django.contrib.contenttypes"):  # it has remembered ids of the scratch database
+            if apps.is_installed("django.contrib.contenttypes"):  # its cache holds ids from the scratch database
                 contenttypes: Any = apps.get_model("contenttypes.ContentType").objects
                 contenttypes.clear_cache()
 

@@ -9,7 +9,7 @@ from bothends.endpoints.calls import Answer
 
 
 def query_of(request: HttpRequest) -> bytes:
-    """Returns the query as the client has sent it, under WSGI and ASGI alike."""
+    """Returns the query string as the client has sent it, under WSGI and ASGI alike."""
     query: str = request.META.get("QUERY_STRING", "")
     return query.encode("utf-8" if isinstance(request, ASGIRequest) else "latin-1")
 
@@ -22,8 +22,8 @@ class _Located(HttpResponse):
 
 
 def response_of(answer: Answer) -> HttpResponse:
-    kind = _Located if any(name.lower() == b"location" for name, _ in answer.headers) else HttpResponse
-    response = kind(answer.body, status=answer.status)
+    response_class = _Located if any(name.lower() == b"location" for name, _ in answer.headers) else HttpResponse
+    response = response_class(answer.body, status=answer.status)
     del response["content-type"]
     for name, value in ((name.decode("latin-1"), value.decode("latin-1")) for name, value in answer.headers):
         if name.lower() == "set-cookie":

@@ -1,4 +1,4 @@
-"""Writes the commands in a hint as a Django project types them."""
+"""Rewrites the commands that error messages suggest into the ``manage.py`` form that a Django project uses."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ __all__ = ["for_manage_py"]
 
 
 def for_manage_py(service: str, alias: str, text: str) -> str:
-    """Puts ``manage.py`` before each command, and names ``migrate`` of ``alias`` for ``schema apply``. A second call changes
-    nothing."""
-    return rewritten(text, partial(_typed, service, alias))
+    """Rewrites each ``bothends`` command in ``text`` as a ``manage.py`` command, and ``schema apply`` as ``migrate`` for the
+    database ``alias``. A second call changes nothing."""
+    return rewritten(text, partial(_as_manage_py_command, service, alias))
 
 
-def _typed(service: str, alias: str, command: Command) -> Command:
+def _as_manage_py_command(service: str, alias: str, command: Command) -> Command:
     words = command.words
     for n in range(len(words) - 1):
-        if words[n] == "--app" and words[n + 1] in ("bothends.django.app", service):  # the dashboard names it by its service
+        # the dashboard uses the service's name as the application's name
+        if words[n] == "--app" and words[n + 1] in ("bothends.django.app", service):
             words = words[:n] + words[n + 2 :]
             break
     program = "python manage.py bothends" if command.program == "bothends" else command.program

@@ -1,4 +1,5 @@
-"""Keeps what one run leaves on Django's connection objects, such as a tenant or an execute wrapper, from the next run."""
+"""Prevents state that one handler run sets on Django's connection objects, such as a tenant or an execute wrapper, from leaking
+into the next run."""
 
 from __future__ import annotations
 
@@ -38,11 +39,11 @@ _BOOKKEEPING = frozenset(
 )
 """Attributes that change whenever Django uses a connection."""
 _COPIED_DEPTH = 3
-"""Reaches the entries of ``settings_dict["OPTIONS"]``."""
+"""Levels of nested dicts that a snapshot copies: enough to reach the entries of ``settings_dict["OPTIONS"]``."""
 
 
 class Snapshot:
-    """The attributes of a connection object at one moment."""
+    """A copy of the attributes of a Django connection object, used to detect and undo later changes."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -50,11 +51,12 @@ class Snapshot:
         self._names = _ignored(connection.__class__).union(self._attributes)
 
     def differs(self) -> bool:
-        given = vars(self._connection)  # is not copied, since each run asks
-        return not (self._names.issuperset(given) and self._attributes.items() <= given.items())
+        current = vars(self._connection)  # not copied, since this is called for every run
+        return not (self._names.issuperset(current) and self._attributes.items() <= current.items())
 
     def choices(self) -> dict[str, object]:
-        """Returns the attributes that were set since, as far as they would mean the same on another connection."""
+        """Returns the connection attributes that were set since the snapshot, such as a tenant, except those that would not
+        mean the same on another connection."""
         if not self.differs():
             return {}
         return {
@@ -78,23 +80,26 @@ class Snapshot:
 
 @contextmanager
 def changed_ones_replaced() -> Iterator[None]:
-    """Closes and replaces the thread's own connections that the block changes, or is the first to use.
+    """After the block, closes and replaces each of the thread's Django connections that the block has changed or was the first
+    to use.
 
-    Restoring their attributes would not do: unlike the worker's connection, nothing resets their session at the server.
+    Restoring their attributes would not be enough: unlike with the worker's connection, nothing resets their session at the
+    server.
     """
-    watched = {one: _Watched(one) for one in _own()}
+    watched = {connection: _Watched(connection) for connection in _own()}
     try:
         yield
     finally:
-        unchanged = [one for one, watch in watched.items() if not watch.end()]
-        for one in _own():
-            if one not in unchanged:
-                connections[one.alias] = connections.create_connection(one.alias)
-                one.close()
+        unchanged = [connection for connection, watch in watched.items() if not watch.end()]
+        for connection in _own():
+            if connection not in unchanged:
+                connections[connection.alias] = connections.create_connection(connection.alias)
+                connection.close()
 
 
 class _Watched:
-    """Notices changes of a connection object, except those that connecting makes, with the receivers of its signal."""
+    """Detects changes to a Django connection object, ignoring those made by connecting and by the receivers of
+    ``connection_created``."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -110,18 +115,19 @@ class _Watched:
         self._snapshot = Snapshot(self._connection)
 
     def end(self) -> bool:
-        """Returns whether it was changed."""
+        """Stops watching, and returns whether the connection object was changed."""
         del self._connection.connect
         return self._changed or self._snapshot.differs() or self._connection.in_atomic_block != self._in_atomic_block
 
 
 def _own() -> list[Any]:
-    return [one for one in connections.all(initialized_only=True) if not hasattr(one, "bothends_driver")]
+    """Returns the connections that Django has opened for this thread, without those that wrap a worker's connection."""
+    return [connection for connection in connections.all(initialized_only=True) if not hasattr(connection, "bothends_driver")]
 
 
 def _attributes(connection: Any) -> dict[str, Any]:
-    given = vars(connection)
-    return {name: given[name] for name in given.keys() - _ignored(connection.__class__)}
+    attributes = vars(connection)
+    return {name: attributes[name] for name in attributes.keys() - _ignored(connection.__class__)}
 
 
 @cache
@@ -133,5 +139,5 @@ def _ignored(backend: type) -> frozenset[str]:
 def _copied(value: Any, depth: int = _COPIED_DEPTH) -> Any:
     """Copies plain containers, and shares all other objects."""
     if type(value) is dict and depth:
-        return {key: _copied(one, depth - 1) for key, one in value.copy().items()}
+        return {key: _copied(item, depth - 1) for key, item in value.copy().items()}
     return value.copy() if type(value) in (list, set) else value

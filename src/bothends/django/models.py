@@ -8,7 +8,8 @@ from django.db import models
 
 
 class _NoRows(models.Manager[Any]):
-    """Keeps ``dumpdata``, which also reads unmanaged models, from asking for the table."""
+    """A model manager whose querysets are empty, so that ``dumpdata``, which also reads unmanaged models, does not query the
+    missing table."""
 
     def get_queryset(self) -> models.QuerySet[Any]:
         return super().get_queryset().none()

@@ -1,4 +1,5 @@
-"""Implements the ORM seam for Django: while a handler runs, the service's alias leads to the worker's connection."""
+"""Implements the ``Orm`` interface for Django: while a handler runs, the service's database alias uses the worker's
+connection."""
 
 from __future__ import annotations
 
@@ -44,21 +45,23 @@ __all__ = [
 
 T = TypeVar("T")
 ORM: ContextVar[DjangoOrm] = ContextVar("bothends_django_orm")
-"""That of the run which has called this code."""
+"""The ``DjangoOrm`` of the current handler run."""
 HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
 """The ``ctx`` of the handler that has called this code."""
 _ALWAYS: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_always")
 _POSTPONED: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_postponed")
 _KEEPING = threading.Lock()
-"""Is held by the one thread that keeps a connection of Django's to the service's database between transactions."""
+"""Held by the only thread of the process that may keep a Django connection to the service's database open between
+transactions."""
 _log = logs.get("django")
 
 
 class _ThreadState(threading.local):
-    """Django's own connections belong to a thread, which runs the handlers of any consumer."""
+    """Per-thread state of the connections that Django opens itself. They belong to a thread, and that thread runs the handlers
+    of any consumer."""
 
     is_aging = False
-    """Whether one of them has stayed open since the last transaction."""
+    """Whether a Django connection of this thread has stayed open since the last transaction."""
     is_keeping = False
     """Whether the thread holds ``_KEEPING``."""
 
@@ -84,7 +87,8 @@ def orm_for(consumer: Consumer, alias: str) -> Orm:
 
 
 def after_transaction(callback: Callable[[], object]) -> None:
-    """Is like ``on_commit`` in a handler, but also calls ``callback`` after a rollback."""
+    """Registers ``callback`` to run after the handler's transaction. Unlike with ``on_commit``, it also runs after a
+    rollback."""
     _ALWAYS.get().append(callback)
 
 
@@ -94,7 +98,8 @@ def is_before_begin() -> bool:
 
 
 def within_transaction(write: Callable[[], object]) -> None:
-    """Calls ``write`` now, or if ``is_before_begin``, when the handler has returned. It commits with the run."""
+    """Calls ``write`` so that it commits with the handler's run: at once, or after the handler has returned if its transaction
+    has not begun yet (``is_before_begin``)."""
     if is_before_begin():
         _POSTPONED.get().append(write)
     else:
@@ -119,7 +124,7 @@ def refuse_broken(connection: Any) -> None:
 
 
 def _set_script_prefix() -> None:
-    """``django.setup()`` does this for its own thread only."""
+    """Applies ``FORCE_SCRIPT_NAME`` to the current thread. ``django.setup()`` does this for its own thread only."""
     if settings.FORCE_SCRIPT_NAME is not None:
         set_script_prefix(settings.FORCE_SCRIPT_NAME)
 
@@ -138,15 +143,19 @@ def _warn_of_setting(pooled: str | None, alias: str, sql: object) -> None:
 
 
 def _call(consumer: str, callback: Callable[[], object], pooled: str | None = None) -> bool:
-    """Calls what a handler has given to ``on_commit``, and returns whether that worked. An error is logged, since the message
-    can no longer fail. ``pooled`` is the alias that is known to lead to a pooler."""
-    allowing = JUDGE.set(partial(_warn_of_setting, pooled))
+    """Calls a handler's ``on_commit`` callback, and returns whether it succeeded. An error is only logged, since the message
+    can no longer fail. ``pooled`` is the alias that is known to connect through a pooler."""
+    token = JUDGE.set(partial(_warn_of_setting, pooled))
     try:
         callback()
-        for one in connections.all(initialized_only=True):
-            if one.connection is not None and one.settings_dict["AUTOCOMMIT"] and not (one.autocommit or one.in_atomic_block):
+        for wrapper in connections.all(initialized_only=True):
+            if (
+                wrapper.connection is not None
+                and wrapper.settings_dict["AUTOCOMMIT"]
+                and not (wrapper.autocommit or wrapper.in_atomic_block)
+            ):
                 raise transaction.TransactionManagementError(
-                    f"the callback has left autocommit off for {one.alias!r}; its uncommitted writes are lost: use atomic()"
+                    f"the callback has left autocommit off for {wrapper.alias!r}; its uncommitted writes are lost: use atomic()"
                 )
     except (Exception, SystemExit) as error:
         _log.error(
@@ -159,17 +168,18 @@ def _call(consumer: str, callback: Callable[[], object], pooled: str | None = No
         )
         return False
     finally:
-        JUDGE.reset(allowing)
+        JUDGE.reset(token)
     return True
 
 
 class Afterwards(NamedTuple):
-    """The callbacks of one run, which wait for the end of its transaction."""
+    """The callbacks that one handler run has registered, to be called when its transaction has ended."""
 
     on_commit: list[Callable[[], object]]
     always: list[Callable[[], object]]
     choices: dict[str, object]
-    """What the run has set on its connection object, such as a tenant. As in a view, its callbacks find that too."""
+    """The attributes that the run has set on its connection object, such as a tenant. As in a view, its callbacks see them
+    too."""
 
     def due(self, *, committed: bool) -> list[Callable[[], object]]:
         return [*self.on_commit, *self.always] if committed else self.always
@@ -184,11 +194,11 @@ class DjangoOrm(Orm):
     """Runs each handler as a view runs with ``ATOMIC_REQUESTS``, in the transaction that the worker has begun."""
 
     in_worker = True
-    """False in a harness, which tells nobody of its dead letters."""
+    """False in a test harness, which does not report its dead letters."""
     _pooled = False
     _lent: Any = None
     _clean: Snapshot
-    """``_lent`` as each run must find it."""
+    """The attributes of ``_lent`` as each run must find them."""
 
     def __init__(self, consumer: str, alias: str) -> None:
         self._consumer = consumer
@@ -196,23 +206,24 @@ class DjangoOrm(Orm):
         self._block = transaction.Atomic(alias, savepoint=False, durable=False)
         self._afterwards: list[Afterwards] = []
         self._displaced: Any = None
-        """Django's own connection, while the alias leads to ``_lent``."""
+        """Django's own connection object, kept here while the alias points to ``_lent``."""
 
     def connection_class(self, guarded: type[Guard]) -> type[Guard]:
         return typed(guarded)
 
     def attach(self, driver: object) -> None:
-        """A handler that runs already keeps its connection object, with all that it has set there."""
+        """Wraps the worker's driver connection in a Django connection object. A handler that is already running keeps its
+        connection object, with everything that it has set there."""
         running = connections[self._alias]
-        own = self._displaced or connections[self._alias]
-        connections[self._alias] = own  # for the receivers of ``connection_created``
+        django_connection = self._displaced or connections[self._alias]
+        connections[self._alias] = django_connection  # for the receivers of ``connection_created``
         try:
-            made = lent(own, driver)
+            wrapper = lent(django_connection, driver)
         finally:
             connections[self._alias] = running
-        self._pooled = is_behind_pooler(made)
+        self._pooled = is_behind_pooler(wrapper)
         if self._lent is None:
-            self._take(made)
+            self._take(wrapper)
         else:
             self.borrow(driver, None)
 
@@ -267,17 +278,18 @@ class DjangoOrm(Orm):
         return run
 
     def shows_outage(self, error: BaseException) -> bool:
-        faults = (one for one in within(error) if fault_of(one) is StoreFault.UNAVAILABLE)
-        return self.in_worker and any(alias_of(one) == self._alias for one in faults)
+        faults = (cause for cause in within(error) if fault_of(cause) is StoreFault.UNAVAILABLE)
+        return self.in_worker and any(alias_of(fault) == self._alias for fault in faults)
 
     def own(self, scope: HandlerScope, work: Callable[[AdminSteps], Steps[T]]) -> T:
-        """Runs statements on those tables of bothends that the project reads through Django."""
+        """Runs a step function on the tables of bothends that the project also reads through Django, such as task results."""
         result: T = scope.own(work(scope.runner.config.store.admin))
         return result
 
     @contextmanager
     def autocommit(self, scope: HandlerScope) -> Iterator[None]:
-        """Surrounds code in a handler with ``effects=True`` that is to run as if no handler had called it."""
+        """Runs the block as if no handler had called it: on new Django connections, in autocommit mode. For handlers with
+        ``effects=True``."""
         handling = HANDLER.set(None)
         running = RUNNING.set(None)
         try:
@@ -291,11 +303,13 @@ class DjangoOrm(Orm):
         return new_connections(scope.runner.permit.may_commit, partial(_warn_of_setting, self._alias if self._pooled else None))
 
     def _sparing_others(self) -> AbstractContextManager[None]:
-        """Surrounds users' code, so that it leaves nothing on the connections that Django opens itself."""
+        """Returns a context manager for users' code, so that the code leaves no state on the connections that Django opens
+        itself."""
         return changed_ones_replaced()
 
     def _keep(self, on_commit: list[Callable[[], object]], always: list[Callable[[], object]]) -> None:
-        """Keeps a handler's callbacks with its context variables, which hold its language, time zone and redaction."""
+        """Saves a handler's callbacks until its transaction ends, with its context variables, which hold its language, time
+        zone and redaction."""
         if not on_commit and not always:
             return
         context = copy_context()
@@ -313,7 +327,8 @@ class DjangoOrm(Orm):
             forget_session(self._lent)  # ``ctx.reading()`` ends with a rollback
 
     def restore(self) -> None:
-        """Sets time zone and role again, and lets the project's receivers set the rest, as on a new connection."""
+        """Initialises the worker's connection again as if it were new: sets time zone and role, and sends
+        ``connection_created`` so that the project's receivers set the rest."""
         with self._lending() as connection:
             connection.autocommit, connection.needs_rollback = True, False  # else Django would commit its settings
             connection.init_connection_state()
@@ -345,14 +360,15 @@ class DjangoOrm(Orm):
             self._close_own()
 
     def _close_surplus(self) -> None:
-        """With ``CONN_MAX_AGE`` each thread would keep the connection of its callbacks, beyond the budget of the process."""
-        own = self._displaced or connections[self._alias]
-        if own.connection is None or own.in_atomic_block:
+        """Closes this thread's Django connection, unless this is the one thread that may keep it. With ``CONN_MAX_AGE``, each
+        thread would otherwise keep the connection that its callbacks opened, exceeding the process's connection budget."""
+        connection = self._displaced or connections[self._alias]
+        if connection.connection is None or connection.in_atomic_block:
             _stop_keeping()
         elif not _THREAD.is_keeping:
             _THREAD.is_keeping = _KEEPING.acquire(blocking=False)
             if not _THREAD.is_keeping:
-                own.close()
+                connection.close()
 
     def _close_own(self) -> None:
         """Closes the connections that Django has opened for this thread."""
@@ -365,19 +381,19 @@ class DjangoOrm(Orm):
         for connection in connections.all(initialized_only=True):
             if connection is not self._lent and not connection.in_atomic_block:
                 connection.close_if_unusable_or_obsolete()
-                # Tested before its next use, since a callback that fails is not called again.
+                # Django must test the connection before its next use, since a callback that fails is not called again.
                 connection.health_check_enabled = True  # type: ignore[attr-defined]
                 stays = stays or connection.connection is not None
         return stays
 
     @contextmanager
     def _lending(self) -> Iterator[Any]:
-        own = self._displaced = connections[self._alias]
+        displaced = self._displaced = connections[self._alias]
         connections[self._alias] = self._lent
         try:
             yield self._lent
         finally:
-            connections[self._alias], self._displaced = own, None
+            connections[self._alias], self._displaced = displaced, None
 
     def _judge(self, alias: str, sql: object) -> None:
         if not is_write(sql):
@@ -399,7 +415,7 @@ class DjangoOrm(Orm):
 
 
 class _Refusing(Orm):
-    """Keeps coroutines from Django's ORM, which has no asynchronous transactions."""
+    """Refuses the use of Django's ORM in ``async def`` handlers, since Django has no asynchronous transactions."""
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
         async def run() -> None:

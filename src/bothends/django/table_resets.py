@@ -1,4 +1,5 @@
-"""Keeps the tables of bothends, which have no models, in step with what Django does to a database in tests."""
+"""Creates and empties the tables of bothends, which have no models, whenever Django does so with the models' tables in
+tests."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ __all__ = ["migrate"]
 
 
 class _Migrating(DjangoExecutor):
-    """Gives ``schema.apply`` transactions of Django."""
+    """Adapts a Django connection for ``schema.apply``, with transactions implemented by ``atomic()``."""
 
     _block: Any = None
 
@@ -35,7 +35,7 @@ class _Migrating(DjangoExecutor):
 
 
 def migrate(connection: Any, version: int | None = None) -> None:
-    """Takes the tables to ``version``, by default the newest, if ``connection`` has the service's alias."""
+    """Migrates the tables of bothends to ``version``, by default the newest, if ``connection`` has the service's alias."""
     if connection.alias == configured().alias:
         store = open_store(f"{dialect_of(connection)}://", project_service().schema)
         schema.apply(store, version, connection=cast("Connection", _Migrating(connection)))

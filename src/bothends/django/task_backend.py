@@ -64,7 +64,7 @@ class Backend(BaseTaskBackend):
                 topic=task_bands.topic_for(queue, 0),
                 batch_max=1,  # in a shared transaction, the failure of one task would repeat the outside calls of the others
                 retry=replace(options.default.retry, by=None),  # it names a parameter, so only each task's handler gets it
-                timeout_s=max(one.timeout_s for one in options.every()),
+                timeout_s=max(task_options.timeout_s for task_options in options.every()),
                 **options.of_consumers,
             )
             consumer.fed_by_service = True
@@ -73,7 +73,7 @@ class Backend(BaseTaskBackend):
             consumer.handle(TaskCall)(self._handler(queue))
             self._refine(consumer)
             consumer.preload = preload
-            if any(one.on_dead is not None for one in options.every()):
+            if any(task_options.on_dead is not None for task_options in options.every()):
                 consumer.on_dead(TaskCall)(self._on_dead(queue))
 
     def enqueue(self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult[Any]:
@@ -124,7 +124,8 @@ class Backend(BaseTaskBackend):
         return task_results.cancel(self.queues, result_id)
 
     def mistakes(self) -> list[str]:
-        """Says which names in ``OPTIONS`` lead nowhere. Imports their modules."""
+        """Returns a message for each name in ``OPTIONS`` that cannot be imported or has no effect. Imports the named
+        modules."""
         return list(self._options.mistakes())
 
     def _need_results(self) -> None:
@@ -173,7 +174,8 @@ class Backend(BaseTaskBackend):
             connections.close_all()  # an import may have run a query
 
     def _refine(self, consumer: Consumer) -> None:
-        """Gives each call a handler with the options of its task."""
+        """Makes the consumer choose the handler for each task call by that task's options, such as timeout, retry policy and
+        limits."""
         [(type_, declared)] = consumer.handlers.items()
         common = replace(declared, after_dead=task_logging.given_up)
 
@@ -186,5 +188,5 @@ class Backend(BaseTaskBackend):
             return handler(self._options.of(call.task), extras_of(message).is_async)
 
         consumer.handlers[type_] = replace(
-            common, refine=refine, variants=tuple(handler(one, False) for one in self._options.every())
+            common, refine=refine, variants=tuple(handler(options, False) for options in self._options.every())
         )

@@ -32,18 +32,22 @@ class TaskCall:
 @event("django.task")
 @dataclass(frozen=True)
 class SentCall(TaskCall):
-    """Has fields that a call may lack, and that workers of earlier releases do not read. So they are no part of the contract,
-    which projects keep as a file. All but the first are explained in ``Extras``."""
+    """A task call as it is enqueued, with fields that a message may lack, and that workers of earlier releases do not read.
+
+    These fields are therefore not part of the event's contract, which projects keep as a file. All but ``arg_names`` are
+    explained in ``TaskCallExtras``.
+    """
 
     arg_names: list[str]
-    """The parameters that take ``args``, so that any process can redact these by name. The last takes all further ones."""
+    """The parameter names of ``args``, so that any process can redact them by name. The last name also covers all further
+    arguments."""
     priority: int
     is_async: bool
     has_result: bool
 
 
 class Extras(msgspec.Struct, frozen=True):
-    """What a worker reads of a ``SentCall`` besides its ``TaskCall``."""
+    """The optional fields of an ``EnqueuedTaskCall``, which a worker decodes separately from the ``TaskCall``."""
 
     priority: int = 0
     is_async: bool = False
@@ -56,7 +60,7 @@ _EXTRAS = msgspec.json.Decoder(Extras)
 
 
 def extras_of(message: Message) -> Extras:
-    """Raises Undecodable."""
+    """Decodes the optional fields of a task call from a message. Raises Undecodable if a field has the wrong type."""
     try:
         return _EXTRAS.decode(message.body or b"{}")
     except msgspec.ValidationError as error:
@@ -66,11 +70,12 @@ def extras_of(message: Message) -> Extras:
 
 
 def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[str]:
-    """Returns the parameters that take ``args``. Empty if the call does not fit them, as when a decorator adds an argument."""
+    """Returns the names of the task's parameters that receive ``args``. Empty if the call does not fit the signature, as when a
+    decorator adds an argument."""
     if not args:
         return []
     signature = signature_of(task.func)
-    context = [None] * task.takes_context
+    context = [None] if task.takes_context else []
     try:
         signature.bind(*context, *args, **kwargs)
     except TypeError:
@@ -91,9 +96,9 @@ def plain(value: Any) -> Any:
     """Replaces subclasses of text and numbers, such as a rendered template or a member of ``TextChoices``, by their value."""
     match value:
         case list():
-            return [plain(one) for one in value]
+            return [plain(item) for item in value]
         case dict():
-            return {plain(key): plain(one) for key, one in value.items()}
+            return {plain(key): plain(item) for key, item in value.items()}
         case str():
             return str.__str__(value)
         case int() if not isinstance(value, bool):

@@ -1,4 +1,4 @@
-"""Imports the interface for tasks that the project uses: that of Django 6, or its backport."""
+"""Imports the Tasks API that the project uses: ``django.tasks`` of Django 6, or the backport ``django_tasks``."""
 
 from __future__ import annotations
 

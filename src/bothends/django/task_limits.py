@@ -25,8 +25,8 @@ _NAMES = msgspec.json.Decoder(_Names)
 
 
 def read_argument(call: TaskCall, message: Message, by: By) -> object:
-    """Returns the argument for the parameter ``by``, or None if the call has none. A function gets all the call's arguments.
-    Imports nothing, since no timeout applies yet."""
+    """Returns a task call's argument for the parameter ``by``, or None if the call has none. If ``by`` is a function, it is
+    called with all the arguments. The task is not imported, since no timeout applies yet."""
     if not isinstance(by, str):
         return by(*call.args, **call.kwargs)
     names = _NAMES.decode(message.body or b"{}").arg_names if call.args else []
@@ -35,7 +35,7 @@ def read_argument(call: TaskCall, message: Message, by: By) -> object:
 
 def find_unknown_parameters(task: Task[..., Any], limits: Sequence[Limit], retry: Retry) -> Iterator[str]:
     parameters = signature_of(task.func).parameters
-    if all(one.kind is not inspect.Parameter.VAR_KEYWORD for one in parameters.values()):
+    if all(parameter.kind is not inspect.Parameter.VAR_KEYWORD for parameter in parameters.values()):
         for owner, by in {**{f"the limit {limit.name}": limit.by for limit in limits}, "its Retry": retry.by}.items():
             if isinstance(by, str) and by not in parameters:
                 yield f"{owner} has by={by!r}, which is no parameter of {task.module_path}; correct it"

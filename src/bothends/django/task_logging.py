@@ -1,7 +1,7 @@
-"""Decides which failures of tasks are errors on Django's logger of tasks, from which they reach ``ADMINS`` as mails.
+"""Decides which task failures are logged as errors on Django's tasks logger, from which they reach ``ADMINS`` as mails.
 
-Django logs an error for each failed attempt. Here that line is a warning, and the error follows when a dead letter is
-committed. So a timeout and a crash make one too. All workers together log one for each cause in an hour.
+Django logs an error for each failed attempt. Here that line becomes a warning, and the error is logged when a dead letter is
+committed, so timeouts and crashes are reported too. All workers together log one error for each cause in an hour.
 """
 
 from __future__ import annotations
@@ -37,7 +37,8 @@ _ASK_AGAIN_S = 60.0
 """Seconds for which a process does not ask the database about a cause again."""
 _WAITING_MAX = 100
 _EXIT_S, _HANGS_S = 2.0, 60.0
-"""Seconds after which a mail is reported as late: when the process ends, and when another one waits behind it."""
+"""Seconds after which a mail that is still being sent is reported as late: when the process exits, and when another mail waits
+behind it."""
 _ADVICE = "`bothends dead list` shows all. For an hour, further dead letters of this cause are only in the workers' logs."
 _OF_AN_ATTEMPT = ContextVar("bothends_failed_attempt", default=False)
 _log = logs.get("django")
@@ -45,7 +46,8 @@ _log = logs.get("django")
 
 @contextmanager
 def signalling() -> Iterator[None]:
-    """Surrounds the signal ``task_finished`` of this backend. The lines of other backends stay as they are."""
+    """Within the block, Django's error line for a failed task attempt is logged as a warning. This backend sends
+    ``task_finished`` in it, so the lines of other backends stay as they are."""
     token = _OF_AN_ATTEMPT.set(True)
     try:
         yield
@@ -70,28 +72,28 @@ class _Death(NamedTuple):
 
 
 class _Reporter:
-    """Logs on a thread of its own, since a mail server can keep its caller waiting for ever. Any thread may use it."""
+    """Logs the errors for dead tasks on a background thread, since a mail server can block its caller for ever. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._asked_at: dict[str, float] = {}
         self._waiting: queue.SimpleQueue[_Death] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
-        """Runs while something waits."""
+        """The background thread, which runs only while reports are waiting."""
         self._began_at = math.inf
-        """When it began the report that it is at."""
+        """When the background thread began its current report (monotonic seconds)."""
 
     def add(self, death: _Death) -> None:
         now = time.monotonic()
         cause = death.failure.fingerprint
         with self._lock:
-            self._asked_at = {one: at for one, at in self._asked_at.items() if now - at < _ASK_AGAIN_S}
+            self._asked_at = {fingerprint: at for fingerprint, at in self._asked_at.items() if now - at < _ASK_AGAIN_S}
             if cause in self._asked_at or len(self._asked_at) >= _WAITING_MAX:
                 return
             self._asked_at[cause] = now
             is_full = self._waiting.qsize() >= _WAITING_MAX
             if is_full or now - self._began_at > _HANGS_S:
-                _tell_hanging("this process sends no further mail meanwhile")
+                _warn_of_slow_mail("this process sends no further mail meanwhile")
             if is_full:
                 return
             self._waiting.put(death)
@@ -105,11 +107,12 @@ class _Reporter:
                     self._thread = thread
 
     def finish(self) -> None:
-        """``logging`` waits for a busy handler at the exit anyway, and without a word."""
+        """Waits at exit for the reports that are still being sent, and warns if that takes long. ``logging`` would wait for a
+        busy handler anyway, but silently."""
         if (thread := self._thread) is not None:
             thread.join(_EXIT_S)
             if thread.is_alive():
-                _tell_hanging("this process waits for it before it ends, until it is killed")
+                _warn_of_slow_mail("this process waits for it before it ends, until it is killed")
                 thread.join(_HANGS_S)
 
     def _serve(self) -> None:
@@ -130,13 +133,13 @@ class _Reporter:
                 _log.warning("admins_not_told", error=error)
 
 
-def _tell_hanging(effect: str) -> None:
+def _warn_of_slow_mail(effect: str) -> None:
     _log.warning("admins_not_told", cause="a mail is still being sent", effect=effect, do="set EMAIL_TIMEOUT")
 
 
 @contextmanager
 def _closing_connections() -> Iterator[None]:
-    """A mail backend may store its mails through the ORM."""
+    """Closes this thread's Django connections after the block, since a mail backend may store its mails through the ORM."""
     try:
         yield
     finally:
@@ -148,7 +151,7 @@ def _is_first(death: _Death) -> bool:
     try:
         with closing(store.connect(name="bothends notices")) as connection:
             return run(notices.claim(store.admin, death.failure.fingerprint, within_s=_WITHIN_S, most=_CAUSES_MAX), connection)
-    except Exception as error:  # better one mail a minute than none
+    except Exception as error:  # without the database, rather send one mail a minute than none
         _log.debug("notice_not_claimed", error=error)
         return True
 
@@ -162,10 +165,13 @@ def _note_told(death: _Death) -> None:
 
 
 def _report(death: _Death) -> None:
-    """Takes the texts of the dead letter, which are redacted. A mail's subject is the line, and its body adds the stack."""
+    """Logs the error for a dead task, using the dead letter's redacted texts. The log message becomes the mail's subject, and
+    the traceback goes into its body."""
     failure = death.failure
     logger = signals.logger
-    trace = next((one["traceback"] for one in json.loads(failure.history)[-1:] if "traceback" in one), failure.error)
+    trace = next(
+        (failed_run["traceback"] for failed_run in json.loads(failure.history)[-1:] if "traceback" in failed_run), failure.error
+    )
     record = logger.makeRecord(
         logger.name,
         logging.ERROR,
@@ -185,6 +191,6 @@ atexit.register(_reporter.finish)
 
 
 def given_up(store: Store, message: Message, failure: Failure) -> None:
-    """Is the ``after_dead`` of a queue."""
+    """Queues the error report for a task that has become a dead letter. It is the ``after_dead`` hook of each task queue."""
     if signals.logger.isEnabledFor(logging.ERROR):
         _reporter.add(_Death(store, message, failure))

@@ -1,6 +1,7 @@
-"""Finds the task that a message names. A message never chooses what is imported, beyond an app's ``tasks``.
+"""Finds the task that a message names. A message can cause no import other than that of an app's ``tasks`` module or the
+URLconf.
 
-Workers import all task modules at their start. Other processes import none before they need a task: many a ``tasks.py`` is
+Workers import all task modules at their start. Other processes import none before they need a task: many ``tasks.py`` files are
 written for another library, and may print, exit or patch threads.
 """
 
@@ -32,29 +33,31 @@ _log = logs.get("django")
 
 
 def loaded(path: str, kind: type[T]) -> T | None:
-    """Returns the task that a loaded module has under this name. Imports nothing, and runs no ``__getattr__``."""
+    """Returns the task with this dotted path if its module is already imported, otherwise None. Imports nothing, and runs no
+    ``__getattr__``."""
     module, _, name = path.rpartition(".")
-    found: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
-    return found if issubclass(type(found), kind) else None
+    candidate: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
+    return candidate if issubclass(type(candidate), kind) else None
 
 
 def declared(path: str, kind: type[T]) -> T:
-    """Returns the task that a message names. Raises Transient, or the error that the import of its app's ``tasks`` raises."""
+    """Returns the task with this dotted path, importing task modules as needed. Raises Transient if there is none, and passes
+    on errors from the import of its app's ``tasks``."""
     app = apps.get_containing_app_config(path)
     if app is not None and module_has_submodule(app.module, "tasks"):
         import_module(f"{app.name}.tasks")
     if (module := path.rpartition(".")[0]) and module not in sys.modules:
         import_all(until=module)
     if sys.modules.get(module) is not None:
-        import_module(module)  # waits if another thread is in the middle of it
-    found = loaded(path, kind)
-    if found is None:  # not Permanent: a worker of the next release may know it
+        import_module(module)  # waits if another thread is still importing it
+    task = loaded(path, kind)
+    if task is None:  # not Permanent: a worker of the next release may know it
         cause = "its module has no @task of that name" if sys.modules.get(module) else _NOT_LOADED
         raise Transient(
             f"this worker knows no task {path[:200]!r}: {cause}; deploy workers that declare or import it at the top of its "
             "app's tasks.py, then redrive"
         )
-    return found
+    return task
 
 
 def import_all(*, until: str | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Reads the ``OPTIONS`` of a backend for tasks, and finds those that apply to one task."""
+"""Reads the ``OPTIONS`` of a Django tasks backend, and finds those that apply to one task."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ _OF_BACKENDS: dict[str, tuple[type, ...]] = _OF_TASKS | {
 
 @dataclass(frozen=True, eq=False)
 class TaskOptions:
-    """The options of one task."""
+    """The options that apply to one Django task, such as its timeout, retry policy and limits."""
 
     atomic: bool = True
     timeout_s: float = TASK_TIMEOUT_S
     retry: Retry = Retry()
     ignore: tuple[type[Exception] | str, ...] = ()
-    """Errors that are no failure. Settings cannot import a model, so a class may be given by its path."""
+    """Exceptions that do not count as a failure. Settings cannot import a model, so a class may be given by its path."""
     unique: bool = False
     limit: tuple[Limit, ...] = ()
     on_dead: Callable[[Any], object] | str | None = None
@@ -70,7 +70,8 @@ class TaskOptions:
 
 
 class BackendOptions:
-    """The options of the backend ``alias``. Raises ConfigError for wrong ones, and imports nothing."""
+    """The validated ``OPTIONS`` of the Django tasks backend ``alias``. Raises ConfigError for invalid options, and imports
+    nothing."""
 
     def __init__(self, alias: str, given: Mapping[str, Any]) -> None:
         self.where = where = f"TASKS[{alias!r}]"
@@ -89,11 +90,12 @@ class BackendOptions:
             _check(f"{where}: the task {name!r}", options, _OF_TASKS)
         self.default = _merged(given)
         self._merged = {name: _merged(given, *map(self._named.__getitem__, self._matching(name))) for name in self._named}
-        if not self.results and ("results_keep" in given or any(one.unique for one in self.every())):
+        if not self.results and ("results_keep" in given or any(merged.unique for merged in self.every())):
             raise ConfigError(f"{where}: 'unique' and 'results_keep' need stored calls; add 'results': True to OPTIONS")
 
     def of(self, task: str) -> TaskOptions:
-        """Returns the options of a task. Its own name counts most, and then the longest pattern."""
+        """Returns the options of a task. An entry with its exact name takes precedence, and then the longest matching
+        pattern."""
         matching = self._matching(task) if self._named else ()
         return self._merged[matching[-1]] if matching else self.default
 
@@ -102,32 +104,35 @@ class BackendOptions:
 
     def _matching(self, name: str) -> list[str]:
         """Returns the entries of ``tasks`` that apply to a task or a pattern, the most general first."""
-        patterns = sorted((one for one in self._named if one.endswith(".*") and name.startswith(one[:-1])), key=len)
+        patterns = sorted(
+            (pattern for pattern in self._named if pattern.endswith(".*") and name.startswith(pattern[:-1])), key=len
+        )
         return [*patterns, name] if name in self._named and name not in patterns else patterns
 
     def mistakes(self) -> Iterator[str]:
-        """Imports what the options name, and says which of them can have no effect."""
+        """Imports everything that the options name, and yields a message for each name that cannot be imported or has no
+        effect."""
         for name in self._named:
             try:
-                found = pkgutil.resolve_name(name.removesuffix(".*"))
+                task = pkgutil.resolve_name(name.removesuffix(".*"))
             except Exception as error:
                 yield f"{self.where}: 'tasks' names {name!r}, which cannot be imported: {error}"
                 continue
             if name.endswith(".*"):
                 continue
-            if not isinstance(found, Task):
+            if not isinstance(task, Task):
                 yield f"{self.where}: 'tasks' names {name!r}, which is no task; for all tasks of a module write '{name}.*'"
-            elif found.module_path not in self._named:  # with both names it is being renamed
-                yield f"{self.where}: 'tasks' names {name!r}, whose calls go by the name {found.module_path!r}; write that"
+            elif task.module_path not in self._named:  # with both names it is being renamed
+                yield f"{self.where}: 'tasks' names {name!r}, whose calls go by the name {task.module_path!r}; write that"
             else:
-                own = self.of(name)
-                yield from (f"{self.where}: {mistake}" for mistake in find_unknown_parameters(found, own.limit, own.retry))
-        for given in dict.fromkeys(one for options in self.every() for one in options.ignore):
+                merged = self.of(name)
+                yield from (f"{self.where}: {mistake}" for mistake in find_unknown_parameters(task, merged.limit, merged.retry))
+        for ignored in dict.fromkeys(entry for options in self.every() for entry in options.ignore):
             try:
-                _error_class(given)
+                _error_class(ignored)
             except ConfigError as error:
                 yield f"{self.where}: {error}"
-        for options in {id(one.on_dead): one for one in self.every()}.values():
+        for options in {id(merged.on_dead): merged for merged in self.every()}.values():
             try:
                 options.on_dead_function()
             except ConfigError as error:
@@ -135,34 +140,34 @@ class BackendOptions:
 
 
 def _merged(*layers: Mapping[str, Any]) -> TaskOptions:
-    given = {one.name: layer[one.name] for layer in layers for one in fields(TaskOptions) if one.name in layer}
-    return TaskOptions(**given | {"ignore": tuple(given.get("ignore", ())), "limit": limits_of("TASKS", given.get("limit"))})
+    values = {option.name: layer[option.name] for layer in layers for option in fields(TaskOptions) if option.name in layer}
+    return TaskOptions(**values | {"ignore": tuple(values.get("ignore", ())), "limit": limits_of("TASKS", values.get("limit"))})
 
 
-def _check(where: str, given: object, known: Mapping[str, tuple[type, ...]]) -> None:
-    if not isinstance(given, Mapping):
+def _check(where: str, options: object, known: Mapping[str, tuple[type, ...]]) -> None:
+    if not isinstance(options, Mapping):
         raise ConfigError(f"{where} has options that are no dict; write them as in {{'timeout_s': 600}}")
-    for name, value in given.items():
+    for name, value in options.items():
         if name not in known:
             raise ConfigError(f"{where} has the unknown option {name!r}; the options are {', '.join(known)}")
         if not isinstance(value, known[name]):
             raise ConfigError(f"{where}: the option {name} must be of type {known[name][-1].__name__}, not {value!r}")
-    if not 0 < given.get("timeout_s", 1) <= _TIMEOUT_MAX_S:
-        raise ConfigError(f"{where}: give a timeout_s up to {_TIMEOUT_MAX_S} and above 0, not {given['timeout_s']!r}")
-    for one in given.get("ignore", ()):
-        if not isinstance(one, str):
-            _error_class(one, f"{where}: ")
+    if not 0 < options.get("timeout_s", 1) <= _TIMEOUT_MAX_S:
+        raise ConfigError(f"{where}: give a timeout_s up to {_TIMEOUT_MAX_S} and above 0, not {options['timeout_s']!r}")
+    for ignored in options.get("ignore", ()):
+        if not isinstance(ignored, str):
+            _error_class(ignored, f"{where}: ")
 
 
-def _imported(option: str, given: object) -> object:
+def _imported(option: str, value: object) -> object:
     try:
-        return pkgutil.resolve_name(given) if isinstance(given, str) else given
+        return pkgutil.resolve_name(value) if isinstance(value, str) else value
     except Exception as error:
-        raise ConfigError(f"{option!r} names {given!r}, which cannot be imported: {error}") from error
+        raise ConfigError(f"{option!r} names {value!r}, which cannot be imported: {error}") from error
 
 
-def _error_class(given: object, where: str = "") -> type[Exception]:
-    found = _imported("ignore", given)
-    if not (isinstance(found, type) and issubclass(found, Exception)):
-        raise ConfigError(f"{where}'ignore' has {given!r}, which is no class of exceptions; give a class or its path")
-    return found
+def _error_class(value: object, where: str = "") -> type[Exception]:
+    error_class = _imported("ignore", value)
+    if not (isinstance(error_class, type) and issubclass(error_class, Exception)):
+        raise ConfigError(f"{where}'ignore' has {value!r}, which is no class of exceptions; give a class or its path")
+    return error_class

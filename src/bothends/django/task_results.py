@@ -1,4 +1,4 @@
-"""Makes Django's ``TaskResult`` of a call, and stores, reads and cancels the calls whose results are kept."""
+"""Builds Django's ``TaskResult`` for a task call, and stores, reads and cancels the calls whose results are kept."""
 
 from __future__ import annotations
 
@@ -55,11 +55,12 @@ _STATUS = {
 _CANCELLED = TaskError(exception_class_path="concurrent.futures.CancelledError", traceback="The task was cancelled.\n")
 _ID_MAX = 64
 _LATE_S = 60.0
-"""Seconds after its timeout from which a run is taken as ended, if nothing tells whether its worker lives."""
+"""Seconds after its timeout from which a run counts as ended, if it is unknown whether its worker is alive."""
 
 
 def ready(task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[str, Any], **fields: Any) -> TaskResult[Any]:
-    """Returns the result of a call that has not begun, but for ``fields``. A ``replace`` would copy the arguments again."""
+    """Returns the ``TaskResult`` of a call that has not started, with ``fields`` overriding the defaults. Passing them here
+    avoids ``replace``, which would copy the arguments again."""
     unset = dict.fromkeys(("enqueued_at", "started_at", "finished_at", "last_attempted_at"))
     fields = {"status": TaskResultStatus.READY, "backend": task.backend, "errors": [], "worker_ids": [], **unset, **fields}
     return TaskResult(task=task, id=id, args=list(args), kwargs=dict(kwargs), **fields)
@@ -67,7 +68,7 @@ def ready(task: Task[..., Any], id: str, args: Sequence[Any], kwargs: Mapping[st
 
 @contextmanager
 def callers_transaction() -> Iterator[bool]:
-    """Opens a transaction on the service's database unless the caller has one, and gives whether it did."""
+    """Opens a transaction on the service's database unless the caller has one, and yields whether it opened one."""
     alias = configured().alias
     is_own = not in_transaction(connections[alias])
     with transaction.atomic(alias) if is_own else nullcontext():
@@ -80,16 +81,17 @@ def unique_key(topic: str, call: SentCall) -> bytes:
 
 
 def joined(task: Task[..., Any], key: bytes, *, in_turn: bool) -> TaskResult[Any] | None:
-    """Returns the result of an equal call that waits, and now does so until the caller's transaction ends."""
-    if is_before_begin():  # nothing could keep that call waiting
+    """For a ``unique`` task, returns the result of an equal call that is still waiting, or None. That call is kept from
+    starting until the caller's transaction ends."""
+    if is_before_begin():  # without a transaction, nothing could keep that call from starting
         return None
-    found = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task), in_turn=in_turn))
-    return None if found is None else _result(task, found, tasks.Progress())
+    row = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task), in_turn=in_turn))
+    return None if row is None else _result(task, row, tasks.Progress())
 
 
 def store_with_event(result: TaskResult[Any], call: SentCall, added: AddOptions, *, keep: timedelta) -> TaskResult[Any] | None:
-    """Adds a call's event and records the call with one statement, which needs no transaction around it. Returns None, and has
-    done nothing, where that is impossible."""
+    """Adds a task call's event and its result row in one SQL statement, which needs no transaction around it. Returns None, and
+    does nothing, where that is impossible."""
     if HANDLER.get() is not None or not _store(dialect_of(connections[configured().alias])).dialect.inserts_in_with:
         return None
     if (event := project_service().outbox._insert(call, added)) is None:
@@ -102,7 +104,7 @@ def store_with_event(result: TaskResult[Any], call: SentCall, added: AddOptions,
 def store(
     result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | None, keep: timedelta, event: Sql | None = None
 ) -> None:
-    """Records a call in the caller's transaction. ``event`` is as in ``tasks.add``."""
+    """Inserts the result row of a task call in the caller's transaction. ``event`` is as in ``tasks.add``."""
     service = project_service()
     task = result.task
     text = {
@@ -120,13 +122,13 @@ def store(
 
 def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], float]) -> TaskResult[Any]:
     """Returns the result of a call of the backend ``alias``. Raises TaskResultDoesNotExist."""
-    found = _run(lambda store: tasks.read(store, project_service().source, _checked(id)))
-    if found is None or (queue := _queue_of(found[0])) not in queues:
+    stored = _run(lambda store: tasks.read(store, project_service().source, _checked(id)))
+    if stored is None or (queue := _queue_of(stored[0])) not in queues:
         raise TaskResultDoesNotExist(id)
-    row, progress, markers = found
+    row, progress, markers = stored
     name = json.loads(row.call)["task"]
     task = task_modules.declared(name, Task).using(backend=alias, queue_name=queue)
-    marker = next((one for one in markers if _goes_on(one, timeout_of(name) + _LATE_S)), None)
+    marker = next((candidate for candidate in markers if _is_still_running(candidate, timeout_of(name) + _LATE_S)), None)
     if marker is None:
         return _result(task, row, progress)
     began = _text(timezone.now() - timedelta(seconds=marker.age_s))
@@ -134,14 +136,15 @@ def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], f
     return replace(_result(task, row, running), status=TaskResultStatus.RUNNING)
 
 
-def _goes_on(marker: Begun, longest_s: float) -> bool:
+def _is_still_running(marker: Begun, longest_s: float) -> bool:
     return goes_on(
         worker_lives=marker.worker_lives, names_call=True, handled=marker.handled, age_s=marker.age_s, longest_s=longest_s
     )
 
 
 def cancel(queues: set[str], id: object) -> bool:
-    """Raises TaskResultDoesNotExist."""
+    """Cancels a waiting task call, and returns whether it did. Raises TaskResultDoesNotExist if none of ``queues`` has the
+    call."""
     source = project_service().source
     known = _checked(id)
     with callers_transaction():
@@ -154,10 +157,11 @@ def cancel(queues: set[str], id: object) -> bool:
 def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> TaskResult[Any]:
     call = json.loads(row.call)
     failed = list(progress.history)
-    runs = [*failed[:1], *[{}] * (progress.failures - len(failed)), *failed[1:]]  # of many, the first and the last are kept
+    # The history keeps only the first failed run and the latest ones, so fill the gap with empty entries.
+    runs = [*failed[:1], *[{}] * (progress.failures - len(failed)), *failed[1:]]
     if progress.run is not None or progress.status == "succeeded":
         runs.append(progress.run or {"began": progress.finished_at})
-    began = [one.get("began") or one.get("at") for one in runs] or [None]
+    began = [run.get("began") or run.get("at") for run in runs] or [None]
     enqueued_at, started_at, attempted_at, finished_at = in_order(
         call["enqueued_at"], began[0], began[-1], progress.finished_at
     )
@@ -171,7 +175,7 @@ def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> 
         last_attempted_at=attempted_at,
         finished_at=finished_at,
         errors=[*errors, _CANCELLED] if progress.status == "cancelled" else errors,
-        worker_ids=[one.get("worker", "") for one in runs],
+        worker_ids=[run.get("worker", "") for run in runs],
     )
     object.__setattr__(result, "_return_value", progress.value)  # as Django's backends do: the class has no other way
     return result
@@ -180,13 +184,13 @@ def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> 
 def errors_of(runs: Sequence[Mapping[str, Any]]) -> list[TaskError]:
     """Returns the errors of the failed runs in a history."""
     return [
-        TaskError(exception_class_path=one.get("class", "builtins.Exception"), traceback=one.get("traceback") or one["error"])
-        for one in runs
+        TaskError(exception_class_path=run.get("class", "builtins.Exception"), traceback=run.get("traceback") or run["error"])
+        for run in runs
     ]
 
 
 def worker_id(process: str) -> str:
-    """Returns host and process id of a name of ``system.processes``."""
+    """Returns ``host:pid`` for a process name made by ``system.processes``."""
     host, _, rest = process.rpartition("/")
     return ":".join([host, *rest.split(":")[1:2]])
 
@@ -196,7 +200,8 @@ def _queue_of(row: tasks.Call) -> str:
 
 
 def _checked(id: object) -> str:
-    """An id may come from a URL, and have characters that the database refuses."""
+    """Returns a result id as text. Raises TaskResultDoesNotExist if it is too long or not printable ASCII: an id may come from
+    a URL, and have characters that the database refuses."""
     text = str(id)
     if len(text) > _ID_MAX or not (text.isascii() and text.isprintable()):
         raise TaskResultDoesNotExist(id)
@@ -229,7 +234,8 @@ def now_text() -> str:
 
 
 def in_order(*texts: str | None) -> list[datetime | None]:
-    """Returns the times of one call, none before an earlier one: caller, workers and database each have their own clock."""
+    """Parses the successive timestamps of one task call, and corrects them so that none is before an earlier one. The caller,
+    the workers and the database each have their own clock."""
     latest = None
     times = []
     for text in texts:
@@ -240,7 +246,7 @@ def in_order(*texts: str | None) -> list[datetime | None]:
 
 
 def _time_of(text: str | None) -> datetime | None:
-    """Returns a time of RFC 3339 as the project uses times, with or without a zone."""
+    """Parses an RFC 3339 time into an aware or a naive datetime, according to ``USE_TZ``."""
     if not text:
         return None
     time = datetime.fromisoformat(text)

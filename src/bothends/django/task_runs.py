@@ -41,18 +41,20 @@ from bothends.telemetry import logs
 __all__ = ["TaskRun", "find_cancelled"]
 
 _VALUE_MAX = 900_000
-"""Characters of a return value as JSON."""
+"""Largest number of characters of a task's return value as JSON."""
 _CANCEL_AFTER_S = 1.0
 """Seconds after its timeout at which a coroutine is cancelled. The worker has given the run up by then."""
 _log = logs.get("django")
 
 
 class UnstorableValue(Permanent):
-    """The task has done its work, so another attempt would only repeat that. Django's backends report the cause."""
+    """Raised if a task's return value cannot be stored. It is not retried, since the task has done its work and another attempt
+    would repeat that. As with Django's own backends, the result reports the underlying error."""
 
 
 class TaskRun:
-    """One attempt, within the handler of its queue. ``sender`` is the backend's class."""
+    """One attempt to run a Django task, inside the handler of its queue. ``sender`` is the backend's class, which sends the
+    signals."""
 
     def __init__(self, sender: type, options: TaskOptions, extras: Extras) -> None:
         self._sender = sender
@@ -74,7 +76,8 @@ class TaskRun:
                 _end_without_run()
                 return
         task = task_modules.declared(call.task, Task)
-        if (task.backend, task.queue_name, task.priority) != (backend, queue, self._extras.priority):  # Django checks each copy
+        # Copy the task only if necessary, since Django validates each copy.
+        if (task.backend, task.queue_name, task.priority) != (backend, queue, self._extras.priority):
             task = task.using(backend=backend, queue_name=queue, priority=self._extras.priority)
         running = self._running(task, call)
         try:
@@ -114,7 +117,7 @@ class TaskRun:
             with transaction.atomic(self._alias) if ignored and self._scope.begun else nullcontext():
                 value = function(*context, *running.args, **running.kwargs)
                 if self._scope.begun:
-                    refuse_broken(connections[self._alias])  # leaving the block would roll back without a word
+                    refuse_broken(connections[self._alias])  # leaving the block would otherwise roll back silently
         except ignored as error:
             _log.info("task_error_ignored", task=task.module_path, error=error)
             return None
@@ -122,7 +125,8 @@ class TaskRun:
         return value
 
     def _in_time(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """A thread cannot be ended, but its coroutine can."""
+        """Wraps an ``async def`` task so that it is cancelled shortly after its timeout. A thread cannot be killed, but its
+        coroutine can be cancelled."""
 
         async def call(*args: Any, **kwargs: Any) -> Any:
             async with asyncio.timeout(self._options.timeout_s + _CANCEL_AFTER_S):
@@ -131,14 +135,15 @@ class TaskRun:
         return call
 
     def _fail(self, running: TaskResult[Any], error: BaseException) -> None:
-        """The end is signalled after the rollback, so that what a receiver writes is kept."""
+        """Records a failed attempt, and sends ``task_finished`` after the rollback, so that what a receiver writes is kept."""
         path = self._run["class"] = class_path(error)
         failure = TaskError(exception_class_path=path, traceback="".join(format_exception(error)))
         failed = replace(running, status=TaskResultStatus.FAILED, finished_at=self._end(now_text()), errors=[failure])
         after_transaction(partial(_while_handling, error, partial(self._finished, failed)))
 
     def _succeed(self, running: TaskResult[Any], value: object) -> None:
-        """A success is signalled only if it is committed."""
+        """Stores the result of a successful attempt if results are kept, and sends ``task_finished`` only once it is
+        committed."""
         finished_at = now_text()
         delivery = self._delivery
         if self._extras.has_result:
@@ -158,7 +163,7 @@ class TaskRun:
 
 
 def _store(scope: HandlerScope, progress: tasks.Progress | None) -> None:
-    """The result commits with the inbox row."""
+    """Stores the outcome of a task call in the handler's transaction, so that it commits with the inbox row."""
     if not scope.begun:
         scope.begin()
     ORM.get().own(scope, lambda admin: tasks.end(admin, *scope.delivery.name, progress))
@@ -173,13 +178,15 @@ _NOT_RUN = Handler(describe(TaskCall), _end_without_run, is_async=False, takes_c
 
 
 def find_cancelled(admin: AdminSteps, messages: Sequence[Message]) -> Steps[dict[tuple[str, str], Handler]]:
-    """Implements ``Consumer.find_cancelled``. It takes no lock, so ``TaskRun`` tests again right before a run."""
+    """Finds the cancelled task calls among ``messages``, for ``Consumer.find_cancelled``. It takes no lock, so ``TaskRun``
+    checks again right before a run."""
     ids = [message.id for message in messages if extras_of(message).has_result]
     return dict.fromkeys((yield from tasks.cancelled(admin, ids)) if ids else (), _NOT_RUN)
 
 
 def _storable(value: object) -> object:
-    """Returns a return value as it will be read."""
+    """Returns a task's return value after a round trip through JSON. Raises UnstorableValue if it is not serialisable or too
+    large."""
     if value is None:
         return None
     try:
@@ -206,7 +213,8 @@ def _while_handling(error: BaseException, call: Callable[[], object]) -> None:
 
 
 def _refuse_unfinished(value: object) -> None:
-    """Raises Permanent if a task has returned its work undone. A decorator can hide an ``async def`` until the call."""
+    """Raises Permanent if a task has returned an awaitable or a generator, whose code has not run. A decorator can hide an
+    ``async def`` until the call."""
     if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
         if inspect.iscoroutine(value):
             value.close()

@@ -28,7 +28,8 @@ def declare_queues() -> None:
 
 
 def mistakes() -> list[str]:
-    """Says which tasks and errors that ``TASKS`` names do not exist."""
+    """Returns a message for each task or exception class in ``TASKS`` that does not exist, and for each option that has no
+    effect."""
     return [mistake for backend in _backends() for mistake in backend.mistakes()]
 
 

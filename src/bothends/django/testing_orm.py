@@ -35,7 +35,7 @@ _CALLBACKS_MAX = 100_000
 
 
 class BorrowingOrm(DjangoOrm):
-    """Has the rules of ``DjangoOrm``, on ``own``, the test's connection."""
+    """Runs handlers by the rules of ``DjangoOrm``, but on the Django connection of a test, which is given as ``own``."""
 
     in_worker = False
 
@@ -73,37 +73,41 @@ class BorrowingOrm(DjangoOrm):
         self._keeping_open.enter_context(kept_open(self._own.connection, self._guard.refuse))
 
     def own(self, scope: HandlerScope, work: Callable[[AdminSteps], steps.Steps[T]]) -> T:
-        with _unjudged():
+        with _without_write_checks():
             admin = open_store(f"{dialect_of(self._own)}://", scope.runner.config.consumer.service.schema).admin
             return steps.run(work(admin), DjangoExecutor(self._own))
 
     @contextmanager
     def _own_connections(self, scope: HandlerScope) -> Iterator[None]:
-        """Gives the test's connections. In a ``TestCase`` nothing commits, so callbacks follow at the end of the block."""
-        own = self._own
+        """Lets the block use the test's connections in place of new ones. In a ``TestCase`` nothing commits, so ``on_commit``
+        callbacks are called at the end of the block."""
+        test_connection = self._own
         lent = connections[self._alias]
         before = len(self._own.run_on_commit)
         self._keeping_open.close()
-        connections[self._alias] = own
+        connections[self._alias] = test_connection
         try:
-            with _unjudged():
+            with _without_write_checks():
                 try:
-                    with _sparing_the_test(own) if own.in_atomic_block else nullcontext():
+                    with _protecting_test_transaction(test_connection) if test_connection.in_atomic_block else nullcontext():
                         yield
                 finally:
-                    own.run_on_commit, added = own.run_on_commit[:before], own.run_on_commit[before:]
-                    self._call_all(deque(one for _, one, _ in added))
+                    test_connection.run_on_commit, added = (
+                        test_connection.run_on_commit[:before],
+                        test_connection.run_on_commit[before:],
+                    )
+                    self._call_all(deque(callback for _, callback, _ in added))
         finally:
             connections[self._alias] = lent
-            own.ensure_connection()
+            test_connection.ensure_connection()
             self._keep_open()
 
     def _sparing_others(self) -> AbstractContextManager[None]:
-        """Does nothing: they are the test's, and hold its transactions."""
+        """Does nothing: the other connections belong to the test, and hold its transactions."""
         return nullcontext()
 
     def _close_own(self) -> None:
-        """Does nothing: they are the test's."""
+        """Does nothing: this thread's connections belong to the test, and must stay open."""
 
     def given(self, driver: object) -> object:
         return self._own.connection
@@ -143,20 +147,21 @@ class BorrowingOrm(DjangoOrm):
 
     def _call(self, callback: Callable[[], object]) -> list[Callable[[], object]]:
         """Calls a callback as if no transaction were open. Returns the callbacks that it has registered in a ``TestCase``."""
-        own = self._own
-        if not own.in_atomic_block:
+        test_connection = self._own
+        if not test_connection.in_atomic_block:
             call_after_commit(self._consumer, [callback])
             return []
-        block: Any = transaction.atomic(own.alias)  # a failed statement must not end the test's transaction
+        block: Any = transaction.atomic(test_connection.alias)  # a failed statement must not end the test's transaction
         block._from_testcase = True
-        before = len(own.run_on_commit)
+        before = len(test_connection.run_on_commit)
         with block:
             call_after_commit(self._consumer, [callback])
-        own.run_on_commit, added = own.run_on_commit[:before], own.run_on_commit[before:]
-        return [one for _, one, _ in added]
+        test_connection.run_on_commit, added = test_connection.run_on_commit[:before], test_connection.run_on_commit[before:]
+        return [registered for _, registered, _ in added]
 
     def _execute(self, execute: Callable[..., Any], sql: object, *rest: object) -> Any:
-        """Refuses what the worker's connection refuses. Repeats savepoints there, so that they take emitted events back."""
+        """An execute wrapper that refuses the statements which a worker's connection would refuse. It repeats savepoint
+        statements on the worker's connection, so that rolling back to a savepoint also discards emitted events."""
         guard = self._guard
         text = sql if isinstance(sql, str) else ""
         guard.admit()
@@ -172,24 +177,25 @@ class BorrowingOrm(DjangoOrm):
 
 
 @contextmanager
-def _unjudged() -> Iterator[None]:
-    judging = JUDGE.set(lambda _alias, _sql: None)
+def _without_write_checks() -> Iterator[None]:
+    token = JUDGE.set(lambda _alias, _sql: None)
     try:
         yield
     finally:
-        JUDGE.reset(judging)
+        JUDGE.reset(token)
 
 
 @contextmanager
-def _sparing_the_test(own: Any) -> Iterator[None]:
-    """Keeps what the block has written, also if it fails, unless the database's error would end the test's transaction."""
-    block: Any = transaction.atomic(own.alias)
+def _protecting_test_transaction(connection: Any) -> Iterator[None]:
+    """Runs the block in a savepoint that is rolled back only for a database error, which would otherwise break the test's
+    transaction. After any other error the block's writes stay, as they would in autocommit mode."""
+    block: Any = transaction.atomic(connection.alias)
     block._from_testcase = True
     block.__enter__()
     try:
         yield
     except DatabaseError:
-        own.needs_rollback = True
+        connection.needs_rollback = True
         raise
     finally:
         block.__exit__(None, None, None)

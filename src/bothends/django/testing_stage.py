@@ -1,4 +1,4 @@
-"""Joins the database of a Django test to the in-memory database in which a harness runs its relay and its inbox."""
+"""Connects the database of a Django test with the in-memory database in which a test harness runs its relay and its inbox."""
 
 from __future__ import annotations
 
@@ -26,26 +26,26 @@ T = TypeVar("T")
 
 
 class DjangoStage(Stage):
-    """The project's service in one test. Only the thread that opens it may use it, as with Django's connection."""
+    """Runs the Django project's service for one test. Only the thread that opens it may use it, as with Django's connection."""
 
     def _admit(self) -> list[str]:
-        self._own = own = connections[configured().alias]
-        own.ensure_connection()  # Django explains if this test may not use the database
-        if not is_test_database(own):
+        self._own = connection = connections[configured().alias]
+        connection.ensure_connection()  # Django raises a clear error if this test may not use the database
+        if not is_test_database(connection):
             raise ConfigError(
-                f"Django's {own.alias!r} is not a database for tests, and a harness would take its waiting events: use it in a "
-                "django.test.TestCase, or with the fixture db of pytest-django"
+                f"Django's {connection.alias!r} is not a database for tests, and a harness would take its waiting events: "
+                "use it in a django.test.TestCase, or with the fixture db of pytest-django"
             )
-        self._store = open_store(f"{dialect_of(own)}://", self.services[0].schema)
+        self._store = open_store(f"{dialect_of(connection)}://", self.services[0].schema)
         return urls_of(connections.all())
 
     def _open(self, resources: Mapping[str, Any]) -> None:
         service = self.services[0]
-        own = self._own
+        connection = self._own
         real = service.orm
         assert real is not None
         self._kept.callback(setattr, service, "orm", real)
-        service.orm = lambda consumer: real(consumer) if consumer.is_async else BorrowingOrm(consumer.name, own)
+        service.orm = lambda consumer: real(consumer) if consumer.is_async else BorrowingOrm(consumer.name, connection)
         super()._open(resources)
 
     def publish(self) -> bool:
@@ -81,7 +81,8 @@ class DjangoStage(Stage):
             database.run(database.store.outbox.add(taken, again=True))
 
     def _copy_failures(self) -> None:
-        """Results of tasks are read from the test's database, also after the harness is closed."""
+        """Copies the failed attempts of tasks from the harness's database to the test's, where task results are read, even
+        after the harness is closed."""
         database = self.database_of(None)
         for source, id in database.run(tasks.unsettled(database.store.admin)):
             call = self._run(tasks.row(self._store.admin, source, id))

@@ -1,4 +1,5 @@
-"""Warns of writes from a thread that a handler has started, which carries no sign of that handler."""
+"""Warns about ORM writes from threads that a handler may have started. Such a thread has none of the handler's context
+variables."""
 
 from __future__ import annotations
 
@@ -24,17 +25,18 @@ def _from_a_thread(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
 
 
 def watch_thread(connection: Any, **_: object) -> None:
-    """Receives ``connection_created`` in a process that serves no requests."""
+    """Receives ``connection_created`` in a process that serves no requests, and makes the connection warn about writes from
+    threads outside of handlers."""
     watch(connection, _from_a_thread)
 
 
 @contextmanager
 def other_threads_watched() -> Iterator[None]:
-    """Watches the connections that other threads open during the block."""
-    own = threading.current_thread()
+    """During the block, warns about writes on the connections that other threads open."""
+    this_thread = threading.current_thread()
 
     def created(connection: Any, **_: object) -> None:
-        if threading.current_thread() is not own:
+        if threading.current_thread() is not this_thread:
             watch_thread(connection)
 
     connection_created.connect(created)

@@ -57,7 +57,7 @@ def _dashboard(request: HttpRequest, /, bothends_page: str = "", **_: object) ->
 def _to_login(request: HttpRequest, root: str, page: str) -> HttpResponse:
     from django.contrib.auth.views import redirect_to_login  # cannot be imported unless that app is installed
 
-    if request.method != "GET":  # the address of an act is no page to come back to
+    if request.method != "GET":  # after the login, the browser cannot return to the URL of a POST
         return redirect_to_login(escape_uri_path(f"{root}/"))
     query = iri_to_uri(request.META.get("QUERY_STRING", ""))
     return redirect_to_login(escape_uri_path(root + page) + (f"?{query}" if query else ""))

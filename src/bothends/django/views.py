@@ -111,7 +111,8 @@ def _fingerprint(request: HttpRequest, limit: int) -> list[str]:
 
 
 def _parsed_form(request: HttpRequest) -> tuple[bytes, int]:
-    """Describes a multipart form, and counts its bytes. Django keeps no body of one that its CSRF check has read."""
+    """Returns a parsed multipart form as bytes to fingerprint, and its size. Django does not keep the raw body of a multipart
+    form that its CSRF check has read."""
     parts: list[object] = list(request.POST.lists())
     size = sum(len(value.encode()) for _, values in request.POST.lists() for value in values)
     for name, files in request.FILES.lists():

@@ -1,4 +1,4 @@
-"""Makes the relays and workers that a process runs, from an application's declarations and settings."""
+"""Builds the relays and workers that a process runs, from an application's declarations and settings."""
 
 from __future__ import annotations
 
@@ -53,13 +53,15 @@ __all__ = ["Assembly", "prepare"]
 
 _log = logs.get("assembly")
 _TOPICS_MAX = 10_000
-"""Most missing topics that one relay creates."""
+"""Largest number of missing topics that one relay creates."""
 
 
 class Assembly:
-    """Makes the relays and workers of one process. The running event loop also runs the coroutines of asynchronous handlers and
-    lifespans. ``changed`` is set when a relay or worker is ready or has ended. ``replacement`` must be None unless a supervisor
-    starts a new process."""
+    """Builds the relays, workers and helper threads of one process.
+
+    The running event loop also runs the coroutines of asynchronous handlers and lifespans. ``changed`` is set when a relay or
+    worker is ready or has ended. ``replacement`` must be None unless there is a supervisor that can start a new process.
+    """
 
     def __init__(
         self,
@@ -89,11 +91,11 @@ class Assembly:
         self._topics = TopicMaker(steps) if steps else None
 
     @contextlib.asynccontextmanager
-    async def threads(self, task: Mapping[str, Any]) -> AsyncIterator[ComponentThreads]:
-        """Makes the threads of one task, and enters the services' lifespans until the block ends.
+    async def threads(self, assignment: Mapping[str, Any]) -> AsyncIterator[ComponentThreads]:
+        """Builds the threads for one assignment, and keeps the services' lifespans entered until the block ends.
 
-        ``task`` has the keys ``role`` (``relay``, ``work`` or ``both``), ``service``, ``consumers``, ``member``,
-        ``purges``, ``adopt``, ``handover`` and ``stop_timeout_s``. Raises ConfigError for a task that can never run, for
+        ``assignment`` has the keys ``role`` (``relay``, ``work`` or ``both``), ``service``, ``consumers``, ``member``,
+        ``purges``, ``adopt``, ``handover`` and ``stop_timeout_s``. Raises ConfigError for an assignment that can never run, for
         instance without a consumer or a URL.
         """
         components: list[Component] = []
@@ -101,31 +103,31 @@ class Assembly:
         purged: dict[Service, list[Consumer]] = {}
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(self._close)
-            if task["role"] in ("relay", "both"):
-                outboxes = self._app.outboxes(task.get("service"))
-                components += [self._relay(outbox, task) for outbox in outboxes]
+            if assignment["role"] in ("relay", "both"):
+                outboxes = self._app.outboxes(assignment.get("service"))
+                components += [self._relay(outbox, assignment) for outbox in outboxes]
                 purged |= {service: [] for outbox in outboxes for service in outbox.services}
                 describes["outboxes"] = [outbox.name for outbox in outboxes]
-            if task["role"] in ("work", "both"):
+            if assignment["role"] in ("work", "both"):
                 await asyncio.to_thread(self._app.preload)
-                consumers = self._app.consumers(task.get("service"), task.get("consumers") or ())
+                consumers = self._app.consumers(assignment.get("service"), assignment.get("consumers") or ())
                 runtime_dir = directory(self._app.settings[consumers[0].service.name].runtime_dir)
-                membership = MemberNumber([self._group(c) for c in consumers], runtime_dir, index=task.get("member"))
+                membership = MemberNumber([self._group(c) for c in consumers], runtime_dir, index=assignment.get("member"))
                 stack.callback(membership.release)
                 resources = await self._lifespans(stack, consumers)
                 for consumer in consumers:
-                    components += self._worker(consumer, membership.index, resources.get(consumer.service.name), task)
+                    components += self._worker(consumer, membership.index, resources.get(consumer.service.name), assignment)
                 components += self._debezium_timers(consumers)
                 components.append(Component("membership", membership.run, helps=True))
                 if self._replacement is not None:
                     watch = partial(self._replacement.run, partial(self._hand_over, membership))
                     components.append(Component("replacement", watch, helps=True))
-                if task.get("purges", True):
+                if assignment.get("purges", True):
                     for consumer in consumers:
                         purged.setdefault(consumer.service, []).append(consumer)
                 describes |= {"consumers": [self._group(c) for c in consumers], "member": membership.index}
             await asyncio.to_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
-            components += self._purgers(purged, (task.get("handover") or {}).get("purge_at", {}))
+            components += self._purgers(purged, (assignment.get("handover") or {}).get("purge_at", {}))
             if self._counts_s:
                 components.append(Component("counters", self._counters.run, helps=True))
             stack.callback(self._counters.flush)
@@ -134,23 +136,23 @@ class Assembly:
             threads = ComponentThreads(components, self._tell, describes)
             if self._probes is not None:
                 self._probes.event_loop(self._loop)
-                # A process that was replaced can still get stuck in its last runs.
+                # Keep probing after a replacement has set the stop event: the process can still get stuck in its last runs.
                 stack.enter_context(self._probes.running(threading.Event() if self._replacement else threads.stop_event))
             yield threads
 
     def _hand_over(self, membership: MemberNumber) -> dict[str, object]:
-        """Frees the member number for the successor, and returns its ``handover``."""
+        """Frees the group member number for the process that replaces this one, and returns the state that it takes over."""
         membership.release()
         return {"purge_at": {name: purger.due_at for name, purger in self._purging.items()}}
 
     def report(self, threads: ComponentThreads) -> Report:
-        """Returns the next report for the supervisor. Any thread may call it."""
+        """Returns the next report for the supervisor: new metric values, and liveness and readiness problems. Thread-safe."""
         assert self._meter is not None
         assert self._probes is not None
         unready = [
-            f"{one.name} {'has stopped: see the log' if one.ended else 'is starting'}"
-            for one in threads.components
-            if (one.error is not None or not one.may_end) and (one.ended or not one.ready.is_set())
+            f"{component.name} {'has stopped: see the log' if component.ended else 'is starting'}"
+            for component in threads.components
+            if (component.error is not None or not component.may_end) and (component.ended or not component.ready.is_set())
         ]
         return Report(list(self._meter.read(reset=True).items()), self._probes.dead, self._probes.away() + unready)
 
@@ -159,9 +161,11 @@ class Assembly:
         if self._meter is not None:
             self._meter.observe(record)
 
-    def _component(self, name: str, loop: Relay | Worker, task: Mapping[str, Any], broker_of: Settings | None) -> Component:
+    def _component(
+        self, name: str, loop: Relay | Worker, assignment: Mapping[str, Any], broker_of: Settings | None
+    ) -> Component:
         run = loop.run if isinstance(loop, Relay) else loop.consume
-        component = Component(name, partial(run, stop_timeout_s=float(task["stop_timeout_s"])))
+        component = Component(name, partial(run, stop_timeout_s=float(assignment["stop_timeout_s"])))
         topics = self._topics if broker_of is not None else None  # jobs need no topic
         if topics is not None:
             component.run = topics.before(component.run)
@@ -196,8 +200,8 @@ class Assembly:
         return self._stores[key]
 
     def _shared_broker(self, settings: Settings) -> Broker | None:
-        """Returns the workers' client if the broker is a database, whose connections count. Of any other one, probes and
-        verifier have clients of their own, on which they can wait without delaying anyone."""
+        """Returns the workers' broker client for sharing if the broker is a database, whose connections are scarce, otherwise
+        None. With any other broker, the probes and the verifier open their own clients, so that their waits delay nobody."""
         broker = self.broker(settings)
         return broker if isinstance(broker, DatabaseBroker) else None
 
@@ -212,7 +216,7 @@ class Assembly:
             self._hosts[key] = Host(self.store(settings, schema))
         return self._hosts[key]
 
-    def _relay(self, outbox: OutboxOf, task: Mapping[str, Any]) -> Component:
+    def _relay(self, outbox: OutboxOf, assignment: Mapping[str, Any]) -> Component:
         publishing = [
             self._app.settings[service.name]
             for service in outbox.services
@@ -220,7 +224,7 @@ class Assembly:
         ]
         if not publishing:
             _log.info("no_broker", outbox=outbox.name, effect="its jobs run; events that are added wait in the outbox")
-            return Component(f"relay {outbox.name}", _rest)
+            return Component(f"relay {outbox.name}", _idle)
         settings = publishing[0]
         urls = set(map(need_broker, publishing))
         if len(urls) > 1:
@@ -244,7 +248,7 @@ class Assembly:
                 wal_budget_mb=settings.wal_budget_mb,
                 poll_busy_s=settings.poll_busy_s,
                 poll_idle_s=settings.poll_idle_s,
-                adopt=bool(task.get("adopt")),
+                adopt=bool(assignment.get("adopt")),
                 count_topics=self._meter is not None,
                 runtime_dir=settings.runtime_dir,
                 registry=Registry(next(iter(registries), None)),
@@ -254,23 +258,23 @@ class Assembly:
         )
         if self._meter is not None:
             self._meter.relay([topic for service in outbox.services for topic in declared(service)])
-        return self._component(f"relay {outbox.name}", relay, task, settings)
+        return self._component(f"relay {outbox.name}", relay, assignment, settings)
 
     def _observer(self, broker: Broker, settings: Settings) -> Callable[[object], None]:
-        """Returns the relay's ``observe``. With ``create_topics`` (for development) it also creates topics that the relay finds
-        missing, because only a call of ``add`` names them."""
-        asked: set[str] = set()
+        """Returns the relay's ``observe`` callback. With ``create_topics`` (for development) the callback also creates the
+        topics that the relay finds missing, since some topics are named only in a call of ``add``."""
+        requested: set[str] = set()
 
         def create(topic: str) -> None:
             try:
                 _create_topic(broker, topic, settings)
             except Exception as error:
-                asked.discard(topic)
+                requested.discard(topic)
                 _log.warning("topic_not_created", topic=topic, error=error)
 
         def observe(record: object) -> None:
-            if isinstance(record, TopicAway) and record.topic not in asked and len(asked) < _TOPICS_MAX:
-                asked.add(record.topic)
+            if isinstance(record, TopicAway) and record.topic not in requested and len(requested) < _TOPICS_MAX:
+                requested.add(record.topic)
                 threading.Thread(
                     target=create, args=(record.topic,), name="bothends-topic", daemon=True, **empty_context()
                 ).start()
@@ -278,8 +282,9 @@ class Assembly:
 
         return observe if settings.create_topics else self._observe
 
-    def _worker(self, consumer: Consumer, index: int, resources: Any, task: Mapping[str, Any]) -> list[Component]:
-        """Returns the worker, and the threads of features that it needs and the process does not have yet."""
+    def _worker(self, consumer: Consumer, index: int, resources: Any, assignment: Mapping[str, Any]) -> list[Component]:
+        """Returns the components for one consumer: its worker, and the helper threads that it needs and the process does not
+        have yet."""
         from bothends.worker import Worker
 
         settings = self._app.settings[consumer.service.name]
@@ -303,17 +308,19 @@ class Assembly:
             by_message=by_message,
             retire_process=None if self._replacement is None else self._replacement.retire_for_stuck_thread,
             registry_url=settings.registry_url,
-            adopt=bool(task.get("adopt")),
+            adopt=bool(assignment.get("adopt")),
             room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),
             transaction_s=wiring.choose_transaction_s(consumer, store, settings.transaction_s),
             connections=settings.connections,
             services=[service.name for service in self._app.services],
             timed=timed,
-            succeeds=task.get("handover") is not None,
+            succeeds=assignment.get("handover") is not None,
             upgrade=wiring.upgrade,
             host=self.host(settings, consumer.service.schema),
         )
-        component = self._component(f"worker {worker.group}", worker, task, settings if consumer.schedule is None else None)
+        component = self._component(
+            f"worker {worker.group}", worker, assignment, settings if consumer.schedule is None else None
+        )
         component.problem = worker.problem
         if self._replacement is not None:
             self._replacement.add(worker, component)
@@ -322,29 +329,31 @@ class Assembly:
         url = need_broker(settings)
         open_own = None if self._shared_broker(settings) else partial(open_broker, url)
         threads = self._feature_threads.add(worker, url, open_own, create_queues=settings.create_topics)
-        helpers = [Component(name, one.run, helps=True, join_timeout_s=one.join_timeout_s) for name, one in threads.items()]
+        helpers = [
+            Component(name, helper.run, helps=True, join_timeout_s=helper.join_timeout_s) for name, helper in threads.items()
+        ]
         return [component, *helpers]
 
     def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[Component]:
-        """Returns a thread for each of their outboxes that Debezium publishes."""
-        found: dict[Host, Component] = {}
+        """Returns a component that fires timers for each outbox of these consumers that Debezium publishes."""
+        by_host: dict[Host, Component] = {}
         for service in dict.fromkeys(consumer.service for consumer in consumers if consumer.service.debezium):
             settings = self._app.settings[service.name]
             host = self.host(settings, service.schema)
             timers = DebeziumTimers(host.store, host.connect_briefly, settings.lease_s)
-            found.setdefault(host, Component(f"timers {service.name}", timers.run, helps=True))
-        return list(found.values())
+            by_host.setdefault(host, Component(f"timers {service.name}", timers.run, helps=True))
+        return list(by_host.values())
 
     def _purgers(self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]) -> list[Component]:
         components = []
-        for service, mine in purged.items():
+        for service, consumers in purged.items():
             settings = self._app.settings[service.name]
-            uses_broker = any(consumer.topics for consumer in mine) or settings.broker_url in self._brokers
+            uses_broker = any(consumer.topics for consumer in consumers) or settings.broker_url in self._brokers
             broker = self.broker(settings) if uses_broker else None
             store = self.store(settings, service.schema)
             host = self._hosts.get((need_database(settings), service.schema))
             purger = Purger(
-                store, broker, mine, settings, retentions_beside(self._app, service), host.connect if host else None
+                store, broker, consumers, settings, retentions_beside(self._app, service), host.connect if host else None
             )
             purger.check()
             purger.due_at, self._purging[service.name] = due_at.get(service.name), purger
@@ -371,11 +380,11 @@ class Assembly:
 
         for store in self._stores.values():
             try:
-                found = shape(store)
+                tables = shape(store)
             except Exception as error:
                 _log.debug("schema_not_checked", exc_info=error)
                 continue
-            if problem := found.problem():
+            if problem := tables.problem():
                 raise ConfigError(f"{mask(store.url)} {problem}")
 
     def _create_declared(self, service: Service, broker: Broker) -> None:
@@ -385,22 +394,23 @@ class Assembly:
             if not consumer.aliases:  # else it may have a queue under its first name
                 _create_queues(broker, self._group(consumer), consumer.topics)
                 if not broker.features.positions:
-                    theirs = [topic for topic in manifest_topics(consumer) if broker.topic(topic).state == "ok"]
-                    _create_queues(broker, group_for(self._group(consumer)), theirs)
+                    existing_topics = [topic for topic in manifest_topics(consumer) if broker.topic(topic).state == "ok"]
+                    _create_queues(broker, group_for(self._group(consumer)), existing_topics)
 
 
 def _keeps(services: Sequence[Service]) -> dict[str, float | None]:
-    """Returns the seconds for which each source keeps its events: the longest, if services share one."""
+    """Returns, by source, the seconds for which published events are kept in the outbox. If services share a source, the
+    longest time applies."""
     return {
-        one.source: max(
-            (other.outbox_keep.total_seconds() for other in services if other.source == one.source and other.outbox_keep),
+        service.source: max(
+            (other.outbox_keep.total_seconds() for other in services if other.source == service.source and other.outbox_keep),
             default=None,
         )
-        for one in services
+        for service in services
     }
 
 
-def _rest(stop: threading.Event, ready: threading.Event) -> None:
+def _idle(stop: threading.Event, ready: threading.Event) -> None:
     ready.set()
     stop.wait()
 

@@ -1,8 +1,8 @@
 """The child process in which relays and workers run. ``supervisor.py`` starts it as a fresh interpreter.
 
-``python -m bothends.runtime.child FD`` receives its task over the socket FD. A spare process imports the application first,
-and then waits for its task. Exit 0: stopped as told. Exit 1: an unexpected error; a restart may help. Exit 2: the
-configuration is wrong; a restart would not help.
+``python -m bothends.runtime.child FD`` receives its assignment, the relays or workers to run, over the socket FD. A spare
+process imports the application first, and then waits for its assignment. Exit 0: stopped on request. Exit 1: an unexpected
+error; a restart may help. Exit 2: the configuration is wrong; a restart would not help.
 
 All imports are at the top, so that they run while the parent still reads its command line.
 """
@@ -47,16 +47,16 @@ _log = logs.get("child")
 def main(arguments: list[str]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the parent, which stops this process
     link = Link(int(arguments[0]))
-    task = link.task()
-    if task.get("stand_by"):
-        link.say(_prepare(task))
-        task = link.task(wait=True)
-    logs.setup(task["log_format"], task["log_level"], role=task["role"], pid=os.getpid())
+    assignment = link.task()
+    if assignment.get("stand_by"):
+        link.say(_prepare(assignment))
+        assignment = link.task(wait=True)
+    logs.setup(assignment["log_format"], assignment["log_level"], role=assignment["role"], pid=os.getpid())
     checks: list[Callable[[], bool]] = []  # whether the threads are alive; none while the application is imported
     try:
         _need_real_threads()  # a spare has imported the application already
         link.beat(BEAT_S, lambda: all(is_alive() for is_alive in checks))
-        return asyncio.run(_run(task, link, checks))
+        return asyncio.run(_run(assignment, link, checks))
     except (ConfigError, ImportError) as error:
         _log.error("cannot_start", error=error, exc_info=error if not isinstance(error, BothendsError) else None)
         return EXIT_WRONG_USE
@@ -65,18 +65,18 @@ def main(arguments: list[str]) -> int:
         return EXIT_BROKEN
 
 
-def _prepare(task: Mapping[str, Any]) -> bytes:
-    """Imports the application and all modules that its task will need. Returns the answer to the parent's ``check``."""
-    logs.setup(task["log_format"], task["log_level"], role="spare", pid=os.getpid())
+def _prepare(assignment: Mapping[str, Any]) -> bytes:
+    """Imports the application and all modules that the assignment will need. Returns the answer to the parent's ``check``."""
+    logs.setup(assignment["log_format"], assignment["log_level"], role="spare", pid=os.getpid())
     try:
         with logs.importing():
-            app = load(task["app"], task["flags"])
+            app = load(assignment["app"], assignment["flags"])
         prepare(app)
-        if task["role"] != "relay":
+        if assignment["role"] != "relay":
             app.preload()
-        return WORKS if "check" in task and app.check(**task["check"]) else IDLE
+        return WORKS if "check" in assignment and app.check(**assignment["check"]) else IDLE
     except BaseException as error:
-        # Debug only: the error occurs again when the task starts, and is reported there.
+        # Debug only: the error occurs again when the assignment starts, and is reported there.
         _log.debug("cannot_prepare", exc_info=error)
         return CANNOT
 
@@ -97,19 +97,20 @@ def _need_real_threads() -> None:
 
 
 def settle_memory() -> None:
-    """Makes the garbage collector run less often; it would take a tenth of the processor time. The small tuples of pages and
-    batches are freed without it. Thresholds that the application has set itself stay."""
+    """Makes the garbage collector run less often, since it would otherwise take a tenth of the processor time. The small tuples
+    of pages and batches are freed without it. Thresholds that the application has set itself stay."""
     if gc.get_threshold() == GC_DEFAULT:
         gc.freeze()
         gc.set_threshold(*GC_THRESHOLDS)
 
 
-def _leased(app: App, task: Mapping[str, Any]) -> list[Leased]:
-    """Returns the databases of this process's consumers. Where services share one, the shortest lease suits all."""
-    if task["role"] == "relay":
+def _leased(app: App, assignment: Mapping[str, Any]) -> list[Leased]:
+    """Returns the databases in which this process's consumers hold leases. Where services share a database, the shortest lease
+    applies."""
+    if assignment["role"] == "relay":
         return []
     shortest: dict[tuple[str, str], float] = {}
-    for consumer in app.consumers(task.get("service"), task.get("consumers") or ()):
+    for consumer in app.consumers(assignment.get("service"), assignment.get("consumers") or ()):
         settings = app.settings[consumer.service.name]
         place = need_database(settings), consumer.service.schema
         shortest[place] = min(settings.lease_s, shortest.get(place, settings.lease_s))
@@ -118,14 +119,15 @@ def _leased(app: App, task: Mapping[str, Any]) -> list[Leased]:
     ]
 
 
-def _replacement(app: App, task: Mapping[str, Any], link: Link) -> Replacement | None:
-    if task["role"] == "relay" or not task.get("replaces"):  # a parent that was started before an upgrade replaces none
+def _replacement(app: App, assignment: Mapping[str, Any], link: Link) -> Replacement | None:
+    # A parent that was started before an upgrade may be unable to replace its children.
+    if assignment["role"] == "relay" or not assignment.get("replaces"):
         return None
-    consumers = app.consumers(task.get("service"), task.get("consumers") or ())
+    consumers = app.consumers(assignment.get("service"), assignment.get("consumers") or ())
     return Replacement(Limits.of(app.settings[consumer.service.name] for consumer in consumers), link)
 
 
-async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bool]]) -> int:
+async def _run(assignment: Mapping[str, Any], link: Link, checks: list[Callable[[], bool]]) -> int:
     stopping, changed = False, asyncio.Event()
 
     def stop() -> None:
@@ -136,28 +138,28 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
     # Set before the application is imported, so that a SIGTERM during the import also stops the process.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
     with logs.importing():
-        app = load(task["app"], task["flags"])
+        app = load(assignment["app"], assignment["flags"])
     _need_real_threads()
     settle_memory()
-    meter, probes = (Meter(), Probes(task["stuck_s"])) if task.get("metrics") else (None, None)
-    replacement = _replacement(app, task, link)
+    meter, probes = (Meter(), Probes(assignment["stuck_s"])) if assignment.get("metrics") else (None, None)
+    replacement = _replacement(app, assignment, link)
     assembly = Assembly(app, changed, meter, probes, replacement=replacement)
-    async with assembly.threads(task) as threads:
-        link.leases_in(_leased(app, task))
-        if task.get("metrics"):
+    async with assembly.threads(assignment) as threads:
+        link.leases_in(_leased(app, assignment))
+        if assignment.get("metrics"):
             link.report = lambda: assembly.report(threads)
         checks.append(threads.is_alive)
         if replacement is not None:
             replacement.start()
         threads.start()
-        told = False
+        reported_ready = False
         while not stopping and threads.has_work():
             if not threads.is_alive():
                 _exit_with_threads(EXIT_BROKEN)
-            if not told and task.get("handover") is None and isinstance(threads.first_error(), ConfigError):
+            if not reported_ready and assignment.get("handover") is None and isinstance(threads.first_error(), ConfigError):
                 break  # a wrong configuration ends the process at the first start; later, the other components go on
-            if not told and threads.is_ready():
-                told = True
+            if not reported_ready and threads.is_ready():
+                reported_ready = True
                 link.ready()
                 stopped = [component.name for component in threads.components if component.error is not None]
                 _log.info("ready", host=socket.gethostname(), **threads.describes, stopped=stopped or None)
@@ -165,8 +167,8 @@ async def _run(task: Mapping[str, Any], link: Link, checks: list[Callable[[], bo
             await changed.wait()
         if replacement is not None:
             replacement.end()
-        drained = await asyncio.to_thread(threads.stop, whole_stop_s(task["stop_timeout_s"]))
-        link.say(DONE if replacement is not None and replacement.has_handed_over else b"b")  # with the last counts
+        drained = await asyncio.to_thread(threads.stop, whole_stop_s(assignment["stop_timeout_s"]))
+        link.say(DONE if replacement is not None and replacement.has_handed_over else b"b")  # also sends the last metric counts
         error = threads.first_error()
     if isinstance(error, ConfigError):
         return EXIT_WRONG_USE

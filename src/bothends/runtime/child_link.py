@@ -1,13 +1,13 @@
-"""Starts fresh interpreters that become children, and talks with them over a socket pair.
+"""Starts fresh interpreters as child processes, and communicates with them over a socket pair.
 
-The parent sends JSON lines. The last one is the task. An earlier line with ``stand_by`` makes the process import the
-application in advance, so that it can start its task at once. It answers whether the application can do the work that ``check``
-in that line describes. A child sends single bytes: that answer, heartbeats, and once that it is ready. If metrics are on,
-a ``Report`` follows each heartbeat, as a JSON line. A worker's first one names its databases. The two processes also share
-the memory of ``system/deadline.py``.
+The parent sends JSON lines. The last one is the child's assignment. An earlier line with ``stand_by`` makes the process import
+the application in advance, so that it can start its assignment at once. The child answers whether the application can do the
+work that ``check`` in that line describes. A child sends single bytes: that answer, heartbeats, and once that it is ready. If
+metrics are on, a ``ChildStatusReport`` follows each heartbeat, as a JSON line. A worker's first report names its databases. The
+two processes also share the memory of ``system/deadline.py``.
 
-For a replacement (``replacement.py``) the parent sends one byte, which allows it. The child then sends ``RETIRES``, a report
-with ``handover``, and ``DONE``.
+To allow a replacement (``replacement.py``), the parent sends one byte. The child then sends ``RETIRES``, a report with
+``handover``, and ``DONE``.
 """
 
 from __future__ import annotations
@@ -49,26 +49,29 @@ MAY_RETIRE, RETIRES, DONE = b"m", b"q", b"d"
 _SEND_S = 1.0
 _ANSWER_S = 30.0
 _TASK_S = 10.0
-_TASK_MAX = 256 * 1024
+_ASSIGNMENT_MAX = 256 * 1024
 _PR_SET_PDEATHSIG = 1
 ORPHANED = 75
 """Exit status of a child whose parent has ended."""
 
 
 class Report(NamedTuple):
-    """What a child has counted since its last report, and why ``/livez`` and ``/readyz`` must fail."""
+    """A child process's report to its supervisor: the metrics counted since the last report, and why ``/livez`` and ``/readyz``
+    must fail."""
 
     counted: Sequence[tuple[Sequence[str], Sequence[float]]] = ()
     dead: Sequence[str] = ()
     unready: Sequence[str] = ("starting",)
     leased: Sequence[tuple[str, str, str, float]] | None = None
-    """The fields of ``stand_in.Leased`` for each database, in one report only."""
+    """The fields of ``WorkerLeaseLocation`` for each database. Sent in one report only."""
     handover: Mapping[str, object] | None = None
-    """What its successor must know, in the one report which says that this may begin."""
+    """The state that the child's successor takes over. Sent in one report only, which also signals that the successor may
+    start."""
 
 
 def split(heard: bytes) -> tuple[bytes, list[Report], bytes]:
-    """Splits what a child has sent into its single bytes, its reports, and the beginning of an unfinished report."""
+    """Splits the data received from a child process into its single-byte signals, its reports, and the beginning of an
+    unfinished report."""
     *lines, (last, bracket, rest) = (line.partition(b"[") for line in heard.split(b"\n"))
     signs = b"".join(before for before, _, _ in lines) + last
     return signs, [Report(*json.loads(b"[" + report)) for _, _, report in lines], bracket + rest
@@ -76,17 +79,17 @@ def split(heard: bytes) -> tuple[bytes, list[Report], bytes]:
 
 @dataclass(eq=False, slots=True)
 class SpareProcess:
-    """A started process without a task yet, and this process's end of its socket."""
+    """A started child process that has no assignment yet, with the supervisor's end of its socket."""
 
     process: subprocess.Popen[bytes]
     link: socket.socket
     page: deadline.Page
     memory: int
-    """The process's descriptor of that page."""
+    """The file descriptor under which the child process has the shared memory ``page``."""
 
-    def prepare(self, task: Mapping[str, object]) -> None:
-        """Makes the process import all modules that ``task`` will need."""
-        self._say({**task, "stand_by": True})
+    def prepare(self, assignment: Mapping[str, object]) -> None:
+        """Makes the spare process import all modules that ``assignment`` will need."""
+        self._say({**assignment, "stand_by": True})
 
     def answer(self) -> bytes:
         """Waits for the result of ``prepare``. Returns CANNOT if there is none within 30 s."""
@@ -95,8 +98,8 @@ class SpareProcess:
             return self.link.recv(1) or CANNOT
         return CANNOT
 
-    def give(self, task: Mapping[str, object]) -> None:
-        self._say(task)
+    def give(self, assignment: Mapping[str, object]) -> None:
+        self._say(assignment)
         self.link.setblocking(False)
 
     def _say(self, what: Mapping[str, object]) -> None:
@@ -118,25 +121,26 @@ def spawn(module: str) -> SpareProcess:
     """Starts ``python -m module FD``. Raises OSError if memory or process ids run out. The process has a session of its own: a
     terminal's signals reach only the parent, and Linux, which divides processor time by session, gives it a full share."""
     with contextlib.ExitStack() as passed, contextlib.ExitStack() as kept:
-        ours, theirs = socket.socketpair()
-        kept.enter_context(ours)
-        passed.enter_context(theirs)
+        parent_end, child_end = socket.socketpair()
+        kept.enter_context(parent_end)
+        passed.enter_context(child_end)
         memory = deadline.new_memory()
         passed.callback(os.close, memory)
         page = deadline.Page(memory)
         process = subprocess.Popen(
-            [sys.executable, "-m", module, str(theirs.fileno())],
-            pass_fds=(theirs.fileno(), memory),
+            [sys.executable, "-m", module, str(child_end.fileno())],
+            pass_fds=(child_end.fileno(), memory),
             stdin=subprocess.DEVNULL,
             start_new_session=True,
         )
         kept.pop_all()
-    return SpareProcess(process, ours, page, memory)
+    return SpareProcess(process, parent_end, page, memory)
 
 
 @contextmanager
 def standing_by(modules: Sequence[str]) -> Iterator[list[SpareProcess]]:
-    """Starts one process for each module, and yields them as a list. Those that are left in it at the end are killed."""
+    """Starts a spare process for each module, and yields them as a list. Processes that are still in the list at the end are
+    killed."""
     started: list[SpareProcess] = []
     try:
         for module in modules:
@@ -149,11 +153,11 @@ def standing_by(modules: Sequence[str]) -> Iterator[list[SpareProcess]]:
 
 
 class Link:
-    """The child's end of the socket, opened from a file descriptor.
+    """A child process's end of the socket to its supervisor, opened from a file descriptor.
 
     Heartbeats come from a thread of their own, so that a handler that blocks the event loop does not look like a frozen
     process. They stop if a relay or worker thread has ended unexpectedly, if the whole process is frozen, and while a handler
-    holds the interpreter's lock.
+    holds the GIL.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -166,10 +170,10 @@ class Link:
         self.may_retire = threading.Event()
 
     def task(self, *, wait: bool = False) -> dict[str, Any]:
-        """Receives the parent's next message within ten seconds, or without limit if ``wait`` is true. From the first one on,
-        this process ends when its parent does."""
+        """Receives the next assignment from the supervisor within ten seconds, or without a limit if ``wait`` is true. Exits if
+        none comes. After the first message, this process ends when its parent does."""
         self._socket.settimeout(None if wait else _TASK_S)
-        while b"\n" not in self._received and len(self._received) < _TASK_MAX:
+        while b"\n" not in self._received and len(self._received) < _ASSIGNMENT_MAX:
             try:
                 part = self._socket.recv(65536)
             except TimeoutError:  # the parent still imports the application, and will start another process
@@ -180,17 +184,17 @@ class Link:
         line, newline, self._received = self._received.partition(b"\n")
         if not newline:
             raise SystemExit(0)  # the parent has ended, or does not need this spare process any more
-        task: dict[str, Any] = json.loads(line)
-        _die_with(int(task["parent"]))
-        if self._page is None and "memory" in task:  # a parent that was started before an upgrade shares none
-            self._page = deadline.Page(task["memory"])
-            os.close(task["memory"])
-        return task
+        assignment: dict[str, Any] = json.loads(line)
+        _die_with(int(assignment["parent"]))
+        if self._page is None and "memory" in assignment:  # a parent that was started before an upgrade shares none
+            self._page = deadline.Page(assignment["memory"])
+            os.close(assignment["memory"])
+        return assignment
 
     def beat(self, every_s: float, alive: Callable[[], bool]) -> None:
         """Starts a thread that sends heartbeats while ``alive()`` is true, and ends the process when the parent has ended."""
         self._socket.settimeout(every_s)
-        if MAY_RETIRE in self._received:  # it came with the task
+        if MAY_RETIRE in self._received:  # it arrived together with the assignment
             self.may_retire.set()
         if self._page is not None:
             deadline.attach(self._page)
@@ -224,12 +228,13 @@ class Link:
         self._send(_line(Report(handover=handover)))
 
     def leases_in(self, databases: Sequence[tuple[str, str, str, float]]) -> None:
-        """Tells the parent where it must renew leases while a handler computes."""
+        """Tells the supervisor in which databases it must renew this worker's leases while a handler holds the GIL."""
         if databases and self._page is not None:
             self._send(_line(Report(leased=databases)))
 
     def say(self, what: bytes) -> None:
-        """Sends the parent one byte: a heartbeat, or the result of preparing for a task. A report follows, if there are any."""
+        """Sends the supervisor one byte, such as a heartbeat or the result of preparing for an assignment. A report follows if
+        metrics are on."""
         self._send(what, reports=True)
 
     def _send(self, what: bytes, *, reports: bool = False) -> None:
@@ -248,13 +253,14 @@ class Link:
 
 
 def _line(report: Report) -> bytes:
-    """A parent that was started before an upgrade knows only the first three or four fields."""
+    """Encodes a report as a JSON line. Unused fields at the end are left out, since a parent that was started before an upgrade
+    knows only the first three or four."""
     return json.dumps(report if report.handover is not None else report[: 4 if report.leased else 3]).encode() + b"\n"
 
 
 def _die_with(parent: int) -> None:
     """Makes the kernel kill this process when its parent dies (Linux). On other systems, the closed socket ends it."""
-    import ctypes  # a restarted supervisor must not wait for it
+    import ctypes  # imported late, so that a restarted supervisor starts faster
 
     try:
         libc = ctypes.CDLL(None, use_errno=True)

@@ -32,7 +32,8 @@ class _Seen:
 
 
 class Counters:
-    """Counts records from any thread. Every ``every_s`` seconds it logs the numbers since the last time."""
+    """Counts published and handled messages, and logs the counts every ``every_s`` seconds. Also logs failures, limiting
+    repeated ones. Thread-safe."""
 
     def __init__(self, every_s: float) -> None:
         self._every_s = every_s
@@ -55,9 +56,9 @@ class Counters:
         elif isinstance(record, relayed.DeadLettered):
             _log.warning("event_dead", **record._asdict())
             if (reporting := sentry.active()) is not None:
-                said = f"the broker has refused an event for {record.topic}: {record.reason}"
+                description = f"the broker has refused an event for {record.topic}: {record.reason}"
                 with sentry.guarded():
-                    reporting.dead(reporting.scopes("relay", record._asdict(), None), record.reason, said, said)
+                    reporting.dead(reporting.scopes("relay", record._asdict(), None), record.reason, description, description)
         elif isinstance(record, relayed.TopicAway):
             _log.warning("topic_unavailable", **record._asdict())
         elif isinstance(record, relayed.TopicBack):
@@ -69,16 +70,16 @@ class Counters:
         if record.outcome == "dead":
             _log.error("message_dead", **fields, do="bothends dead list")
             return
-        which = (record.consumer, record.outcome, record.fingerprint, record.task)
+        failure_key = (record.consumer, record.outcome, record.fingerprint, record.task)
         now = time.monotonic()
         with self._lock:
-            seen = self._failures.get(which)
+            seen = self._failures.get(failure_key)
             if seen is not None and now - seen.at < FAILURE_EVERY_S:
                 seen.since += 1
                 return
             if len(self._failures) >= _FAILURES_MAX:
                 self._failures.clear()
-            self._failures[which] = _Seen(now)
+            self._failures[failure_key] = _Seen(now)
         fields["more_since"] = seen.since or None if seen else None
         if record.outcome == "apart":
             _log.warning("batch_failed", **fields, effect="its messages are run one by one")
@@ -95,7 +96,7 @@ class Counters:
         with self._lock:
             delivered, self._delivered = self._delivered, {}
             published, self._published = self._published, 0
-            repeated = [(which, seen.since) for which, seen in self._failures.items() if seen.since]
+            repeated = [(failure_key, seen.since) for failure_key, seen in self._failures.items() if seen.since]
             for seen in self._failures.values():
                 seen.since = 0
         for (consumer, outcome, fingerprint, task), more in repeated:

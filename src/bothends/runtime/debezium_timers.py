@@ -20,7 +20,8 @@ __all__ = ["DebeziumTimers"]
 
 
 class DebeziumTimers:
-    """Probes as often as a relay renews a lease of ``lease_s``. ``connect`` lends a connection for each iteration."""
+    """Fires the due timers of an outbox that Debezium publishes. It looks for timers as often as a relay would renew a lease of
+    ``lease_s``. ``connect`` lends a connection for each iteration."""
 
     def __init__(self, store: Store, connect: Connect, lease_s: float) -> None:
         self._url = store.url

@@ -56,9 +56,9 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
             do="run the workers with `bothends work`, or let your web server restart its processes",
         )
     timeout_s = settings.stop_timeout_s
-    task = {"role": "both" if relay and workers else "relay" if relay else "work", "stop_timeout_s": timeout_s}
+    assignment = {"role": "both" if relay and workers else "relay" if relay else "work", "stop_timeout_s": timeout_s}
     changed = asyncio.Event()
-    async with Assembly(app, changed, of_application() if metrics else None).threads(task) as threads:
+    async with Assembly(app, changed, of_application() if metrics else None).threads(assignment) as threads:
         service.embedded = threads.problems
         threads.start()
         try:
@@ -71,7 +71,7 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
             service.embedded = None
             # In another thread, since asynchronous handlers need this loop to finish. A cancelled exit waits for it too.
             stopping = asyncio.ensure_future(asyncio.to_thread(threads.stop, whole_stop_s(timeout_s)))
-            if not await _undisturbed(stopping):
+            if not await _finish_despite_cancellation(stopping):
                 _log.warning("not_drained", service=service.name, effect="unfinished messages are released and delivered again")
 
 
@@ -86,7 +86,7 @@ async def _until_ready(threads: ComponentThreads, changed: asyncio.Event) -> Non
         await changed.wait()
 
 
-async def _undisturbed(future: asyncio.Future[bool]) -> bool:
+async def _finish_despite_cancellation(future: asyncio.Future[bool]) -> bool:
     """Waits until ``future`` is done, even if this task is cancelled meanwhile. Then raises the cancellation."""
     try:
         return await asyncio.shield(future)

@@ -22,13 +22,14 @@ _EMPTY = (0.0,) * (len(BUCKETS_S) + 2)
 
 
 class Meter:
-    """Takes records from any thread. Each series begins at 0, so that Prometheus sees its first increase."""
+    """Turns what relays and workers report into Prometheus counters and histograms. Each series begins at 0, so that Prometheus
+    sees its first increase. Thread-safe."""
 
     def __init__(self) -> None:
         self._tally = Tally()
         self._lock = threading.Lock()
         self._calls: dict[Series, list[float]] = {}
-        """Handler calls that are not yet in the tally, which would cost too much per call."""
+        """Handler calls that are not yet added to ``_tally``, since adding each call at once would be too slow."""
 
     def relay(self, topics: Iterable[str]) -> None:
         self._tally.add(
@@ -38,13 +39,14 @@ class Meter:
         )
 
     def worker(self, group: str, consumer: Consumer) -> Callable[[str, float, bool, str | None], None]:
-        """Returns the function that counts a handler's call: (event type, seconds, whether it raised, task)."""
+        """Initialises a consumer's series, and returns the function that records a handler's call: (event type, seconds,
+        whether it raised, Django task)."""
         self.observe(Delivered(group, {outcome.value: 0 for outcome in Outcome}, 0.0))
         series = {
             handler.event.type: [("handler_duration_seconds", group, name_of(handler.function), how) for how in ("ok", "error")]
             for handler in consumer.handlers.values()
         }
-        self._tally.add((one, _EMPTY) for both in series.values() for one in both)
+        self._tally.add((name, _EMPTY) for pair in series.values() for name in pair)
 
         def timed(type: str, seconds: float, failed: bool, task: str | None) -> None:
             self._count(series[type][failed], seconds)
@@ -56,7 +58,8 @@ class Meter:
         return timed
 
     def _count(self, series: Series, seconds: float, beside: Series | None = None) -> None:
-        """Counts one call. ``beside`` begins at 0 with it."""
+        """Records the duration of one handler call in the histogram ``series``. If that is new, the series ``beside`` is
+        created too, at 0."""
         bucket = bisect_left(BUCKETS_S, seconds)
         with self._lock:
             if (counts := self._calls.get(series)) is None:
@@ -83,7 +86,8 @@ class Meter:
 
 
 def _is_loaded(task: str) -> bool:
-    """Returns whether this process has something of that name. A call can name anything, and must not use up the labels."""
+    """Returns whether an imported module defines this task name. A message can name any task, and invented names must not use
+    up the limited label values."""
     module, _, name = task.rpartition(".")
     return name in getattr(sys.modules.get(module), "__dict__", ())
 
@@ -93,12 +97,16 @@ def _delivered(record: Delivered) -> Iterator[tuple[Series, Sequence[float]]]:
     failed = 0
     now = time.time()
     processed = Outcome.PROCESSED
-    for one in record.deliveries:
-        if one.outcome is not processed:
-            failed += one.failure is not None and not one.failure.is_excused and one.outcome in (Outcome.PARKED, Outcome.DEAD)
-        elif one.message is not None and one.message.time:
+    for delivery in record.deliveries:
+        if delivery.outcome is not processed:
+            failed += (
+                delivery.failure is not None
+                and not delivery.failure.is_excused
+                and delivery.outcome in (Outcome.PARKED, Outcome.DEAD)
+            )
+        elif delivery.message is not None and delivery.message.time:
             try:
-                seconds = max(0.0, now - datetime.fromisoformat(one.message.time).timestamp())
+                seconds = max(0.0, now - datetime.fromisoformat(delivery.message.time).timestamp())
             except (ValueError, OverflowError, OSError):
                 continue  # any producer may have written the time
             latencies[bisect_left(BUCKETS_S, seconds)] += 1
@@ -113,7 +121,8 @@ def _delivered(record: Delivered) -> Iterator[tuple[Series, Sequence[float]]]:
 
 @cache
 def of_application() -> Meter:
-    """Returns the meter of all services that run in an application's process. It is in the default registry."""
+    """Returns the ``MetricsRecorder`` for all services that run inside an application's own process, registered in Prometheus'
+    default registry."""
     meter = Meter()
     client().REGISTRY.register(Collector(meter.read))
     return meter

@@ -1,7 +1,7 @@
-"""Finds out whether a child can reach its servers, and whether its loops are stuck. Runs only with a metrics port.
+"""Checks whether a child process can reach its servers, and whether its loops are stuck. Runs only with a metrics port.
 
-A loop may stand still because it waits for a server, and then a restart would not help. So a thread of its own
-asks the servers, and a standstill counts only while all of them answer.
+A loop may stall because it waits for a server, and then a restart would not help. So a separate thread checks the servers, and
+a loop counts as stuck only while all of them answer.
 """
 
 from __future__ import annotations
@@ -30,14 +30,15 @@ _log = logs.get("probes")
 
 
 class Probes:
-    """Answers have neither URLs nor error texts, since the port has no login."""
+    """Checks a process's servers and loops for ``/livez`` and ``/readyz``. The problems that it reports contain neither URLs
+    nor error texts, since the port has no login."""
 
     def __init__(self, stuck_s: float) -> None:
         self.dead: list[str] = []
         self.loops: dict[str, Callable[[], int | None]] = {}
-        """Each returns how often its loop has turned, or None if it has ended."""
+        """For each loop, a function that returns its number of iterations, or None if it has ended."""
         self.servers: dict[str, Callable[[], str | None]] = {}
-        """Each raises if its server is away, and may return another problem."""
+        """For each server, a function that raises if the server is unreachable, and may return another problem."""
         self._stuck_s = stuck_s
         self._urls: set[str] = set()
         self._still: dict[str, tuple[int | None, int]] = {}
@@ -56,19 +57,19 @@ class Probes:
             if not connections:
                 connections.append((connect or store.connect)(name="bothends probe"))
             try:
-                found = schema.shape(store, connection=connections[0])
+                tables = schema.shape(store, connection=connections[0])
             except Exception:
                 drop()
                 raise
-            if found.refusal():
+            if tables.refusal():
                 return hint("has tables that do not fit; see `bothends schema status`")
-            return hint("needs `bothends schema apply`") if found.problem() else None
+            return hint("needs `bothends schema apply`") if tables.problem() else None
 
         self.servers[f"the database of {service}"] = ask
         self._closing.callback(drop)
 
     def broker(self, service: str, url: str, shared: Broker | None = None) -> None:
-        """Asks with a client of its own, unless one is ``shared``."""
+        """Adds a health check for the broker at ``url``. It opens a client of its own, unless a ``shared`` one is given."""
         if url not in self._urls:
             self._urls.add(url)
             broker = shared or open_broker(url)
@@ -77,7 +78,8 @@ class Probes:
                 self._closing.callback(broker.close)
 
     def event_loop(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Watches the loop of the coroutine handlers. One that blocks it stops all of them, and their time limits."""
+        """Adds a health check for the event loop of the asynchronous handlers. A handler that blocks the loop stops all of
+        them, and their timeouts too."""
         turns = 0
 
         def turn() -> None:
@@ -114,7 +116,8 @@ class Probes:
 
     @contextmanager
     def running(self, stop: threading.Event) -> Iterator[None]:
-        """Looks until ``stop`` is set or the block ends. A silent server delays that end by three seconds at most."""
+        """Runs the health checks on a thread until ``stop`` is set or the block ends. An unresponsive server delays that end by
+        three seconds at most."""
 
         def run() -> None:
             with self._closing:

@@ -29,8 +29,8 @@ _log = logs.get("purger")
 
 
 class Purger:
-    """Purges the inboxes of ``mine`` (consumers of one service), and the given ids and the history of the service. Then lets
-    the service's ``broker`` remove its expired records, if it has one."""
+    """Periodically deletes old rows: the inboxes of ``mine`` (consumers of one service), the event ids that callers have
+    supplied, and the service's history. Then lets the service's ``broker``, if any, remove its expired records."""
 
     def __init__(
         self,
@@ -50,8 +50,8 @@ class Purger:
         self._warned = False
         self._refusals = Refusals(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
         self.due_at: float | None = None
-        """When it purges next (monotonic seconds). A process that replaces another one takes this over, since each may live for
-        less than ``purge_grace_s``."""
+        """When the next purge is due (monotonic seconds). A process that replaces another one takes this over, since each may
+        live for less than ``purge_grace_s``."""
 
     def check(self) -> None:
         """Raises ConfigError for a declared retention that is too short.
@@ -70,8 +70,8 @@ class Purger:
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         """Purges every ``purge_interval_s``, until ``stop``. The first purge comes after ``purge_grace_s`` at the earliest.
 
-        If a server cannot be reached, it logs a warning and tries again at the next interval. A refusal is tried again
-        sooner, since that keeps it in ``health``.
+        If a server cannot be reached, it logs a warning and tries again at the next interval. If a server refuses the purge, it
+        tries again sooner, so that ``health`` keeps reporting the refusal.
         """
         ready.set()
         wait_s = max(self._settings.purge_grace_s, self._settings.purge_interval_s)
@@ -102,7 +102,8 @@ class Purger:
         return self._broker.url if self._broker is not None and isinstance(error, PublishError) else self._store.url
 
     def _warn(self, error: Exception) -> None:
-        """Tells ``health``, unless the database cannot be written: it finds that by itself."""
+        """Stores a warning about the failed purge for ``health``. If the database cannot be written, it gives up: ``health``
+        detects that by itself."""
         warning = Trouble(
             "not_purged",
             f"old rows are not removed, so the tables grow: {told(error)}",

@@ -1,9 +1,9 @@
-"""Lets a worker process make way for a fresh one, after ``replace_after_runs``, at ``replace_at_mb``, or with a stuck thread.
+"""Replaces a worker process with a fresh one: after ``replace_after_runs``, at ``replace_at_mb``, or if a thread is stuck.
+
+A worker that retires begins no more work, and its runs have no time limit but their own timeout.
 
     a limit is reached ─▶ workers retire ─▶ all have left their groups ─▶ the last run ends
-    the supervisor:       starts a spare    gives it the task             allows that one's replacement
-
-A worker that retires begins no more work, and its runs have no time limit but their own.
+    the supervisor:       starts a spare    gives it the assignment       allows that one's replacement
 """
 
 from __future__ import annotations
@@ -34,31 +34,37 @@ _SPREAD = 0.1
 _START_MB = 10
 """About what connections and threads add to a process that has imported the application."""
 _TURN_S, _TURN_MAX_S = 2.0, 10.0
-"""Seconds in which a worker may still begin its first run: since it is ready, and at most since the process began. Else a
-consumer with a backlog would use up each process before the others have joined their groups."""
+"""Seconds for which a retiring process lets a worker begin its first run: since the worker is ready, and at most since the
+process began. Otherwise a consumer with a backlog would use up each process before the others have joined their groups."""
 _IDLE_S, _BUSY_S = 1.0, 0.02
-"""Seconds between two looks at the memory: at most, and at least."""
+"""The longest and the shortest interval between two checks of the memory, in seconds."""
 _log = logs.get("child")
 
 
 class Limits(NamedTuple):
+    """The number of handler runs, and the memory, at which a worker process is replaced."""
+
     runs: float = math.inf
     memory_mb: float = math.inf
 
     @classmethod
     def of(cls, settings: Iterable[Settings]) -> Limits:
-        """Returns the lowest limits of these services."""
-        each = [cls(one.replace_after_runs or math.inf, one.replace_at_mb or math.inf) for one in settings]
+        """Returns the lowest replacement limits among the settings of these services."""
+        each = [
+            cls(service_settings.replace_after_runs or math.inf, service_settings.replace_at_mb or math.inf)
+            for service_settings in settings
+        ]
         return cls(*map(min, zip(cls(), *each, strict=True)))
 
     def is_too_low(self, fresh_mb: float) -> bool:
         return self.memory_mb <= fresh_mb + _START_MB
 
     def drawn(self, fresh_mb: float, chance: float) -> Limits:
-        """Returns the limits of one process, which has ``fresh_mb`` before its first run. ``chance`` is from 0 to 1."""
+        """Returns the replacement limits for one process, lowered by a random share. ``fresh_mb`` is its memory before the
+        first run, and ``chance`` a random number from 0 to 1."""
         share = 1 - _SPREAD * chance
-        room_mb = fresh_mb if self.is_too_low(fresh_mb) else self.memory_mb - fresh_mb
-        return Limits(self.runs * share, fresh_mb + room_mb * share)
+        headroom_mb = fresh_mb if self.is_too_low(fresh_mb) else self.memory_mb - fresh_mb
+        return Limits(self.runs * share, fresh_mb + headroom_mb * share)
 
 
 class Parent(Protocol):
@@ -81,7 +87,8 @@ class _Member:
 
 
 class Replacement:
-    """Any thread may call any method, once all workers are added."""
+    """Retires this worker process when it reaches a limit of runs or memory, so that the supervisor replaces it. Thread-safe
+    once all workers are added."""
 
     def __init__(self, limits: Limits, parent: Parent) -> None:
         self._given, self._limits, self._parent = limits, Limits(), parent
@@ -100,7 +107,8 @@ class Replacement:
         self.has_handed_over = self.has_stuck_thread = False
 
     def counting(self, group: str, timed: Timed | None) -> Timed | None:
-        """Returns a worker's ``timed``, which also calls the given one."""
+        """Wraps a worker's ``timed`` callback, which is called after each handler run, so that it also counts the run and
+        checks the replacement limits."""
         if self._given == Limits():
             return timed
         counter = self._counter
@@ -111,7 +119,7 @@ class Replacement:
                 timed(*call)
             have_run.add(group)
             self._runs = runs = next(counter)
-            # On the handler's thread, so that it takes no further work.
+            # Check on the handler's thread, so that it takes no further work once a limit is reached.
             if runs >= self._limits.runs or time.monotonic() >= self._look_at:
                 self._look(runs)
 
@@ -121,7 +129,8 @@ class Replacement:
         self._members.append(_Member(worker, component))
 
     def start(self) -> None:
-        """Must be called when the application is loaded, and before the workers run."""
+        """Measures the process's initial memory and fixes its limits. Must be called after the application is loaded, and
+        before the workers run."""
         fresh_mb = resident_mb()
         self._began_at = time.monotonic()
         self._limits = self._given.drawn(fresh_mb, random.SystemRandom().random())  # an application may seed ``random``
@@ -136,8 +145,8 @@ class Replacement:
             )
 
     def run(self, handover: Callable[[], Mapping[str, object]], stop: threading.Event, ready: threading.Event) -> None:
-        """Watches until ``end``, or until the successor may begin. Then it sets ``stop`` for the helpers, and gives the
-        parent the result of ``handover``."""
+        """Watches the limits until ``end`` is called, or until all workers have handed over. In the latter case it sets
+        ``stop`` for the helper threads, and sends the result of ``handover`` to the supervisor."""
         ready.set()
         while True:
             self._woken.clear()
@@ -154,7 +163,8 @@ class Replacement:
             self._woken.wait(_BUSY_S if self.has_begun else _IDLE_S)
 
     def retire_for_stuck_thread(self) -> bool:
-        """Retires, unless the predecessor has not ended. Returns whether this process is going to end."""
+        """Retires this process because a handler's thread is stuck, unless the process that it replaced is still running.
+        Returns whether this process is going to end."""
         with self._lock:
             if not (self._ends or self.has_begun) and self._parent.may_retire.is_set():
                 self._begin("timeout_s")
@@ -162,7 +172,7 @@ class Replacement:
             return self.has_stuck_thread
 
     def end(self) -> None:
-        """The process stops, so from now on runs have only ``stop_timeout_s``."""
+        """Records that the process is stopping, so that from now on its runs have only ``stop_timeout_s`` to finish."""
         with self._lock:
             self._ends = True
             for member in self._members:
@@ -175,11 +185,12 @@ class Replacement:
             for member in self._members:
                 if member.component.ready.is_set():
                     member.ready_at = min(member.ready_at, now)
-            if not self._ends and (self.has_begun or self._begins(runs, now)):
+            if not self._ends and (self.has_begun or self._begin_if_due(runs, now)):
                 self._retire(now)
 
-    def _begins(self, runs: int, now: float) -> bool:
-        """A process that has run nothing is never replaced: its successor would get no further."""
+    def _begin_if_due(self, runs: int, now: float) -> bool:
+        """Begins the retirement if a limit is reached and the supervisor allows it, and returns whether it did. A process that
+        has run no handler is never replaced, since its successor would get no further."""
         memory_mb = 0.0
         if now >= self._look_at:
             self._look_at, memory_mb = now + _BUSY_S, resident_mb()
@@ -203,8 +214,9 @@ class Replacement:
         self._woken.set()
 
     def _retire(self, now: float) -> None:
-        """The successor cannot begin while a run needs its partition. So such consumers go first, and the others work on."""
-        first = [one for one in self._members if one.worker.needs_partitions() and not one.has_handed_over()]
+        """Tells the workers to retire. The successor cannot start while a run still needs its partition, so such consumers
+        retire first, and the others keep working meanwhile."""
+        first = [member for member in self._members if member.worker.needs_partitions() and not member.has_handed_over()]
         for member in first or self._members:
             turn_ends_at = min(member.ready_at + _TURN_S, self._began_at + _TURN_MAX_S)
             if member.worker.group in self._have_run or now >= turn_ends_at:

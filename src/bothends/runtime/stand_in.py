@@ -1,6 +1,6 @@
-"""Renews a worker's sessions and leases from the supervisor, while one of its handlers holds the interpreter's lock.
+"""Renews a worker's sessions and leases from the supervisor, while one of the worker's handlers holds the GIL.
 
-Memberships are not renewed, so the messages that wait move to other workers.
+Group memberships are not renewed, so the messages that wait move to other workers.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ class Leased(NamedTuple):
 
 
 class StandIn:
-    """Stands in for one child, with one thread for each of its databases. A thread has a connection only while it renews.
-    Only the supervisor's loop may call the methods, which never wait."""
+    """Renews the leases of one child process on its behalf, with one thread for each of its databases. A thread has a
+    connection only while it renews. Only the supervisor's loop may call the methods, which never wait."""
 
     def __init__(self, child: str, databases: Sequence[Leased]) -> None:
         self._child = child
@@ -45,7 +45,7 @@ class StandIn:
             ).start()
 
     def renew(self, on: bool) -> None:
-        """Begins or stops to renew."""
+        """Starts or stops renewing the child process's leases."""
         if on != self._renews:
             with self._changed:
                 self._renews = on
@@ -70,7 +70,7 @@ class StandIn:
             self._stand_in(database)
 
     def _stand_in(self, database: Leased) -> None:
-        """Renews four times in each lease, for as long as that is wanted."""
+        """Renews the child process's leases four times in each lease period, until renewing is switched off."""
         from bothends.stores.faults import StoreFault, fault_of
         from bothends.stores.leased import renew_all
         from bothends.stores.steps import run
@@ -117,7 +117,8 @@ class StandIn:
 
 
 def _prepare(database: Leased) -> Store:
-    """Imports what connecting needs. That can take longer than a lease lasts, so it is done in advance."""
+    """Returns the database's store, after importing everything that connecting needs. These imports can take longer than a
+    lease lasts, so they are done in advance."""
     from bothends.config import passwords
     from bothends.stores import leased, open_store  # noqa: F401
 

@@ -2,10 +2,10 @@
 kills those that no longer respond, and stops all within a time limit. As process 1 it also reaps orphans.
 
 It is one loop over sockets, and knows nothing about events. ``child_link.py`` says what the sockets carry. A child that is
-silent because a handler holds the interpreter's lock is left alone, and ``stand_in.py`` renews its leases meanwhile.
+silent because a handler holds the GIL is left alone, and ``lease_renewer.py`` renews its leases meanwhile.
 
 A child that has reached a limit (``replacement.py``) gets a successor, and finishes its runs beside it. The successor may
-retire only when that child has ended, so a task has two processes at most.
+retire only when that child has ended, so an assignment has two processes at most.
 """
 
 from __future__ import annotations
@@ -50,22 +50,25 @@ _TICK_S = 0.1
 _HEARD_MAX = 512 * 1024
 """More than a socket holds, so that one read gets the last report of a child that has ended."""
 _ENDING_MAX_S = 60.0
-"""Most seconds for a replaced child to end after its last run, however long a stop may take."""
+"""Longest time in seconds that a replaced child may take to exit after its last run, even if the stop timeout is longer."""
 _log = logs.get("supervisor")
 
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """The work of one child: ``module`` is run with ``-m`` and gets ``task`` as a JSON line on its socket."""
+    """The work that the supervisor gives to one child process: ``module`` is run with ``-m``, and gets ``payload`` as a JSON
+    line on its socket."""
 
     name: str
-    task: Mapping[str, object]
+    payload: Mapping[str, object]
     module: str = "bothends.runtime.child"
 
 
 @dataclass(eq=False, slots=True)
 class _Child:
-    task: Task
+    """The supervisor's record of one child process. It is reused when the process is restarted."""
+
+    assignment: Task
     process: subprocess.Popen[bytes] | None = None
     link: socket.socket | None = None
     heard_at: float = 0.0
@@ -81,18 +84,18 @@ class _Child:
     page: Page | None = None
     stand_in: StandIn | None = None
     computed_at: float = 0.0
-    """When it was last found silent within a handler's time."""
+    """When the child was last found silent while a handler was within its deadline."""
     computes: bool = False
-    """Whether the log has said so since its last heartbeat."""
+    """Whether ``child_computes`` has been logged since the child's last heartbeat."""
     handover: Mapping[str, object] | None = None
-    """From its predecessor, for its next start."""
+    """The state handed over by the child's predecessor, to be sent at its next start."""
     excused_until: float = 0.0
-    """Until then its start is no problem, since it replaces a child that was ready."""
+    """Until this time, the child's start-up does not fail ``/readyz``, since it replaces a child that was ready."""
     may_retire: bool = False
-    """Whether it was told so."""
+    """Whether the child has been told that it may retire."""
     has_successor: bool = False
     done_at: float | None = None
-    """When it has finished its last run, after it has got a successor."""
+    """When the child finished its last run, after it got a successor."""
 
     def unready(self, now: float) -> Sequence[str]:
         if self.has_successor:
@@ -101,25 +104,25 @@ class _Child:
 
 
 class Supervisor:
-    """Runs one child per task, until a signal or until all have ended.
+    """Runs one child process for each assignment, until a signal arrives or all have ended.
 
     ``run()`` returns the exit status: 0 after a stop in time; 1 if a child had to be killed; 2 if a child found the
-    configuration wrong. ``early`` are spare processes that already run, for the first children; they are taken out of the
-    list. ``spares`` is the number of spare processes to keep, which replace children that die.
+    configuration wrong. ``early`` are spare processes that already run, for the first children; they are taken out of the list.
+    ``spares`` is the number of spare processes to keep, which replace children that die.
     """
 
     def __init__(
         self,
-        tasks: Sequence[Task],
+        assignments: Sequence[Task],
         *,
         stop_timeout_s: float = 20.0,
         silence_s: float = SILENCE_S,
         early: list[SpareProcess] | None = None,
         spares: int = 0,
     ) -> None:
-        if not tasks:
+        if not assignments:
             raise ValueError("a supervisor without a task has nothing to do")
-        self._children = [_Child(task) for task in tasks]
+        self._children = [_Child(assignment) for assignment in assignments]
         self._stop_timeout_s = stop_timeout_s
         self._silence_s = silence_s
         self._selector = selectors.DefaultSelector()
@@ -136,24 +139,27 @@ class Supervisor:
         self._turned_at = time.monotonic()
         self._tally = Tally()
         """What all children have counted, including those that have died."""
-        self._tally.add((("process_restarts_total", task.name), [0]) for task in tasks)
+        self._tally.add((("process_restarts_total", assignment.name), [0]) for assignment in assignments)
 
     def metrics(self) -> str:
-        """Returns Prometheus' text format. Any thread may call this, and the next two."""
+        """Returns the metrics of all child processes in Prometheus' text format. Any thread may call this, as well as ``dead``
+        and ``unready``."""
         return text({**self._tally.read(), ("process_live",): [not self.dead()], ("process_ready",): [not self.unready()]})
 
     def dead(self) -> list[str]:
-        """Returns the problems that only a restart from outside can fix."""
+        """Returns the reasons why ``/livez`` must fail: problems that only a restart from outside can fix."""
         if time.monotonic() - self._turned_at > START_S:
             return ["the supervisor is stuck"]
-        return [f"{child.task.name}: {problem}" for child in self._children for problem in child.report.dead]
+        return [f"{child.assignment.name}: {problem}" for child in self._children for problem in child.report.dead]
 
     def unready(self) -> list[str]:
-        """Returns everything that keeps a child from working."""
+        """Returns the reasons why ``/readyz`` must fail: everything that keeps a child process from working."""
         if self._signals:
             return ["stopping"]
         now = time.monotonic()
-        return self.dead() + [f"{child.task.name}: {problem}" for child in self._children for problem in child.unready(now)]
+        return self.dead() + [
+            f"{child.assignment.name}: {problem}" for child in self._children for problem in child.unready(now)
+        ]
 
     def run(self) -> int:
         before = {s: signal.signal(s, self._signalled) for s in (signal.SIGTERM, signal.SIGINT)}
@@ -171,18 +177,20 @@ class Supervisor:
 
     def _loop(self) -> int:
         last = time.monotonic()
-        earlier = children() - {one.process.pid for one in self._standing_by}
+        earlier = children() - {spare.process.pid for spare in self._standing_by}
         while True:
             for key, _ in self._selector.select(_TICK_S):
-                self._hear(key.data)
+                self._receive_from(key.data)
             now = self._turned_at = time.monotonic()
             # After this process itself was frozen, missing heartbeats say nothing about the children.
             excused, last = now - last > self._silence_s / 2, now
             for child in self._children:
-                self._tend(child, now, excused)
+                self._check_child(child, now, excused)
             self._allow_replacements()
             self._announce()
-            started = [one.process for one in self._children if one.process] + [one.process for one in self._standing_by]
+            started = [child.process for child in self._children if child.process] + [
+                spare.process for spare in self._standing_by
+            ]
             reap_orphans(started, earlier)
             self._keep_spares(now)
             if self._signals and self._stop_by is None:
@@ -199,7 +207,7 @@ class Supervisor:
             self._signalled_at = now
             self._signals += 1
 
-    def _tend(self, child: _Child, now: float, excused: bool) -> None:
+    def _check_child(self, child: _Child, now: float, excused: bool) -> None:
         if child.finished:
             return
         if child.process is None:
@@ -210,14 +218,14 @@ class Supervisor:
             return
         code = child.process.poll()
         if code is not None:
-            self._hear(child)
+            self._receive_from(child)
             self._ended(child, code, now)
         elif excused:
             child.heard_at = now
         elif child.done_at is not None and now - child.done_at > whole_stop_s(min(self._stop_timeout_s, _ENDING_MAX_S)):
             _log.warning(
                 "child_killed",
-                child=child.task.name,
+                child=child.assignment.name,
                 child_pid=child.process.pid,
                 effect="it was replaced and had finished its runs, but did not end",
                 do="look for a thread or a lifespan of the application that does not end",
@@ -229,7 +237,7 @@ class Supervisor:
         elif now - max(child.heard_at, child.computed_at) > (self._silence_s if child.has_beaten else START_S):
             _log.error(
                 "child_silent",
-                child=child.task.name,
+                child=child.assignment.name,
                 child_pid=child.process.pid,
                 silent_s=round(now - child.heard_at, 1),
                 effect="it is killed and started again",
@@ -240,7 +248,7 @@ class Supervisor:
             child.complained_at = now
             _log.warning(
                 "child_not_ready",
-                child=child.task.name,
+                child=child.assignment.name,
                 child_pid=child.process.pid,
                 waited_s=round(now - child.started_at),
                 effect="some or all of its work has not begun",
@@ -248,7 +256,8 @@ class Supervisor:
             )
 
     def _computes(self, child: _Child, pid: int, now: float) -> bool:
-        """Returns whether the child is silent because of a handler that still has time, and stands in for it while it is."""
+        """Returns whether the child is silent because a handler holds the GIL within its deadline. For as long as that is so,
+        the supervisor renews the child's leases."""
         page = child.page
         silent_s = now - child.heard_at
         computes = page is not None and silent_s > QUIET_S and page.covers(now) and not is_stopped(pid)
@@ -261,7 +270,7 @@ class Supervisor:
                 child.computes = True
                 _log.info(
                     "child_computes",
-                    child=child.task.name,
+                    child=child.assignment.name,
                     child_pid=pid,
                     effect="a handler holds the interpreter's lock, so nothing else runs in this process until it returns",
                 )
@@ -270,7 +279,7 @@ class Supervisor:
     def _start(self, child: _Child, now: float) -> None:
         self._started_at = now
         try:
-            started = self._stand_by() or spawn(child.task.module)
+            started = self._stand_by() or spawn(child.assignment.module)
         except OSError as error:  # out of memory or process ids: tried again, as after a death
             self._again(child, now, f"cannot be started: {error}")
             return
@@ -281,7 +290,7 @@ class Supervisor:
         child.ready_at = None
         child.has_beaten = False
         child.started_at = child.complained_at = now
-        started.give({**child.task.task, "replaces": True, "handover": child.handover})
+        started.give({**child.assignment.payload, "replaces": True, "handover": child.handover})
         child.handover = None
         child.may_retire = False
         self._selector.register(started.link, selectors.EVENT_READ, child)
@@ -289,20 +298,20 @@ class Supervisor:
     def _stand_by(self) -> SpareProcess | None:
         """Returns a spare process that is alive, or None."""
         while self._standing_by:
-            found = self._standing_by.pop()
-            if found.is_alive():
+            spare = self._standing_by.pop()
+            if spare.is_alive():
                 self._spare_after_s = SPARE_AFTER_S
-                return found
-            found.drop()
+                return spare
+            spare.drop()
         return None
 
     def _keep_spares(self, now: float) -> None:
         if not self._spares or not self._was_running or self._stop_by is not None:
             return
-        if dead := [one for one in self._standing_by if not one.is_alive()]:
-            self._standing_by = [one for one in self._standing_by if one not in dead]
-            for one in dead:
-                one.drop()
+        if dead := [spare for spare in self._standing_by if not spare.is_alive()]:
+            self._standing_by = [spare for spare in self._standing_by if spare not in dead]
+            for spare in dead:
+                spare.drop()
             self._spare_after_s = min(2 * self._spare_after_s, SPARE_AFTER_CAP_S)
         if len(self._standing_by) >= self._spares or now - self._started_at < self._spare_after_s:
             return
@@ -310,17 +319,17 @@ class Supervisor:
 
     def _add_spare(self, now: float) -> None:
         self._started_at = now
-        task = self._children[-1].task  # all tasks have the same application
+        assignment = self._children[-1].assignment  # all assignments have the same application
         with contextlib.suppress(OSError):  # out of memory: go on without a spare
-            spare = spawn(task.module)
-            spare.prepare(task.task)
+            spare = spawn(assignment.module)
+            spare.prepare(assignment.payload)
             self._standing_by.insert(0, spare)  # the oldest is taken first
 
     def _drop_spares(self) -> None:
         while self._standing_by:
             self._standing_by.pop().drop()
 
-    def _hear(self, child: _Child) -> None:
+    def _receive_from(self, child: _Child) -> None:
         if child.link is None:
             return
         try:
@@ -351,25 +360,25 @@ class Supervisor:
                 continue
             child.report = report
             if report.leased and child.stand_in is None:
-                child.stand_in = StandIn(child.task.name, [Leased(*database) for database in report.leased])
+                child.stand_in = StandIn(child.assignment.name, [Leased(*database) for database in report.leased])
             self._tally.add((tuple(series), numbers) for series, numbers in report.counted)
 
     def _add_successor(self, child: _Child, handover: Mapping[str, object]) -> None:
         excused_until = 0.0 if child.ready_at is None else child.heard_at + UNREADY_S
         # A new list, since other threads read the old one.
-        self._children = [*self._children, _Child(child.task, handover=handover, excused_until=excused_until)]
+        self._children = [*self._children, _Child(child.assignment, handover=handover, excused_until=excused_until)]
         child.has_successor = True
 
     def _allow_replacements(self) -> None:
-        draining = {child.task.name for child in self._children if child.has_successor}
+        draining = {child.assignment.name for child in self._children if child.has_successor}
         for child in self._children:
-            if child.link is not None and not child.may_retire and child.task.name not in draining:
+            if child.link is not None and not child.may_retire and child.assignment.name not in draining:
                 child.may_retire = True
                 with contextlib.suppress(OSError):  # it has died, as its exit status will show
                     child.link.send(MAY_RETIRE)
 
     def _forget(self, child: _Child) -> None:
-        self._children = [one for one in self._children if one is not child]
+        self._children = [other for other in self._children if other is not child]
 
     def _hang_up(self, child: _Child) -> None:
         if child.stand_in is not None:
@@ -393,7 +402,7 @@ class Supervisor:
         if child.has_successor:
             self._forget(child)
             if code in (0, EXIT_WRONG_USE):  # it has logged the consumer that had stopped
-                _log.info("child_replaced", child=child.task.name, child_pid=pid)
+                _log.info("child_replaced", child=child.assignment.name, child_pid=pid)
             else:
                 self._died(child, pid, how)
             return
@@ -408,15 +417,15 @@ class Supervisor:
         self._again(child, now, how, pid)
 
     def _again(self, child: _Child, now: float, how: str, pid: int = 0) -> None:
-        # Restarted at once after the first death, with a growing delay if it keeps dying.
+        # Schedule the restart: at once after the first death, with a growing delay if the child keeps dying.
         over = child.short_lives - 1
         delay_s = 0.0 if over < 1 else _START_AGAIN.after(over)
         child.start_at = now + delay_s
         self._died(child, pid, how, delay_s)
 
     def _died(self, child: _Child, pid: int, how: str, delay_s: float | None = None) -> None:
-        self._tally.add([(("process_restarts_total", child.task.name), [1])])
-        _log.warning("child_died", child=child.task.name, child_pid=pid, how=how, delay_s=delay_s)
+        self._tally.add([(("process_restarts_total", child.assignment.name), [1])])
+        _log.warning("child_died", child=child.assignment.name, child_pid=pid, how=how, delay_s=delay_s)
 
     def _announce(self) -> None:
         current = [child for child in self._children if not child.has_successor]
@@ -439,7 +448,7 @@ class Supervisor:
             if child.process is not None and child.process.poll() is None:
                 _log.warning(
                     "child_killed",
-                    child=child.task.name,
+                    child=child.assignment.name,
                     child_pid=child.process.pid,
                     effect="it did not stop in time; its unfinished messages run again in another process",
                 )

@@ -1,4 +1,4 @@
-"""Runs the relays and workers of one process, each on a thread while it needs one: starts, watches and stops them together."""
+"""Starts, watches and stops the relays and workers of one process together. Each has a thread while it needs one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _log = logs.get("threads")
 
 
 class _Ready(threading.Event):
-    """Also calls ``changed`` when it is set for the first time."""
+    """A ``threading.Event`` that also calls ``changed`` when it is set for the first time."""
 
     def __init__(self, changed: Callable[[], None]) -> None:
         super().__init__()
@@ -42,16 +42,16 @@ class Component:
     name: str
     run: Run
     helps: bool = False
-    """Whether it only helps the others. The process ends when only helpers are left."""
+    """Whether the component is only a helper of the relays and workers. The process ends when only helpers are left."""
     problem: Callable[[], str | None] = lambda: None
-    """Returns why it does no work although it runs."""
+    """Returns why the component does no work although it is running, or None."""
     join_timeout_s: Callable[[], float] | None = None
-    """Is given for a helper that the process can end without. Returns how long a stop waits for it."""
+    """Set only for a helper that the process can end without. Returns how long a stop waits for that helper."""
     ready: threading.Event = field(default_factory=threading.Event)
     error: BaseException | None = None
     has_ended: threading.Event = field(default_factory=threading.Event)
     may_end: bool = False
-    """Whether it was told to end before the others."""
+    """Whether the component was told to end before the others."""
 
     @property
     def ended(self) -> bool:
@@ -74,7 +74,8 @@ class ComponentThreads:
         self._changed = changed
 
     def start(self) -> None:
-        sentry.active()  # before an error is logged, which would take the local variables of these threads along
+        # Install the Sentry hooks now. Otherwise an error logged by these threads would be sent with their local variables.
+        sentry.active()
         for component in self.components:
             component.ready = _Ready(self._changed)
             self._start_thread(component)
@@ -112,7 +113,8 @@ class ComponentThreads:
         return all(component.ready.is_set() or component.ended for component in self.components)
 
     def is_alive(self) -> bool:
-        """Returns False if a component has ended unexpectedly, and not for an error that an operator must fix."""
+        """Returns False if a component has ended unexpectedly. Errors that an operator must fix do not count, since a restart
+        would not help."""
         return self.stop_event.is_set() or not any(
             m.ended and not m.may_end and not isinstance(m.error, ConfigError | PositionLost) for m in self.components
         )
@@ -122,16 +124,17 @@ class ComponentThreads:
         return any(not component.ended and not component.helps for component in self.components)
 
     def problems(self) -> list[str]:
-        """Describes each component that has ended unexpectedly or is stuck. One that waits for a server goes on by itself."""
-        found = []
+        """Describes each component that has ended unexpectedly or is stuck. A component that waits for a server is left out,
+        since it continues by itself."""
+        problems = []
         for component in self.components:
             if component.error is not None:
-                found.append(f"{component.name}: {quote_error(component.error)}")
+                problems.append(f"{component.name}: {quote_error(component.error)}")
             elif component.ended and not self.stop_event.is_set():
-                found.append(f"{component.name} has ended")
+                problems.append(f"{component.name} has ended")
             elif (problem := component.problem()) is not None:
-                found.append(f"{component.name}: {problem}")
-        return found
+                problems.append(f"{component.name}: {problem}")
+        return problems
 
     def first_error(self) -> BaseException | None:
         """Returns the first error of a component, a ConfigError before all others. None if there is none."""

@@ -1,4 +1,4 @@
-"""Creates topics and queues before relays and workers begin, and waits for a broker that is away."""
+"""Creates topics and queues before relays and workers begin, and waits for a broker that is unreachable."""
 
 from __future__ import annotations
 
@@ -19,18 +19,20 @@ __all__ = ["TopicMaker"]
 _AGAIN_S, _LOOK_S = 1.0, 0.02
 _USER = "create_topics"
 _TOPIC_AWAY = frozenset({"no_leader", "slow_metadata", "unknown_partition"})
-"""Reasons that blame a topic while a node of the broker starts."""
+"""Error reasons that point at a topic, but also occur while a node of the broker is starting."""
 
 
 class TopicMaker:
-    """Each of ``steps`` is the URL of a broker, and a function that creates something there and may be repeated."""
+    """Creates topics and queues at start-up. Each of ``steps`` is a broker's URL, and an idempotent function that creates
+    something there."""
 
     def __init__(self, steps: Sequence[tuple[str, Callable[[Broker], object]]]) -> None:
         self._steps = steps
         self.made = threading.Event()
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
-        """Raises any error but an outage. Another thread asks the brokers, so that a silent one does not delay a stop."""
+        """Creates the topics and queues, retrying during an outage and raising any other error. A separate thread calls the
+        brokers, so that an unresponsive broker does not delay a stop."""
         outcome: Future[None] = Future()
 
         def make() -> None:
@@ -51,7 +53,7 @@ class TopicMaker:
                 stop.wait()
 
     def before(self, run: Run) -> Run:
-        """Returns ``run``, delayed until all is created."""
+        """Wraps a component's ``run`` function so that it waits until all topics and queues are created."""
 
         def delayed(stop: threading.Event, ready: threading.Event) -> Iterator[Suspension] | None:
             while not self.made.wait(_LOOK_S):

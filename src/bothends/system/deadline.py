@@ -1,8 +1,8 @@
-"""Tells the supervisor until when this process may be silent, since a handler may hold the interpreter's lock.
+"""Tells the supervisor until when this process may miss heartbeats, since a handler may hold the GIL.
 
-Child and supervisor share two monotonic times in memory, which the supervisor can read while no thread of the child runs.
-The child writes the latest deadline of its running handlers. The supervisor writes when it last found the child silent,
-not stopped, and within that deadline. From this the child learns afterwards whether it was computing or frozen.
+Child and supervisor share two monotonic times in memory, which the supervisor can read while no thread of the child runs. The
+child writes the latest deadline of its running handlers. The supervisor writes when it last found the child silent, not
+stopped, and within that deadline. From this the child learns afterwards whether it was computing or frozen.
 
 Without a supervisor the functions do nothing.
 """
@@ -30,14 +30,14 @@ __all__ = [
 ]
 
 QUIET_S = 1.0
-"""Seconds without a heartbeat from which a process counts as standing still."""
+"""Seconds without a heartbeat from which a process counts as stalled."""
 _LATE_S = 2.0
-"""Seconds by which a supervisor that runs may be late in noting that its child computes."""
+"""Seconds by which a running supervisor may be late in recording that its child is computing."""
 _DEADLINE, _VOUCHED, _SIZE = 0, 1, 16
 
 
 def new_memory() -> int:
-    """Returns the descriptor of memory for one ``Page``. Raises OSError."""
+    """Returns a file descriptor of new shared memory for one ``SharedDeadlineMemory``. Raises OSError."""
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("bothends-deadline")
     else:
@@ -54,32 +54,33 @@ def new_memory() -> int:
 
 
 class Page:
-    """Maps the shared times. The descriptor may be closed afterwards."""
+    """Maps the memory that a worker shares with its supervisor: the handlers' latest deadline, and when the supervisor last saw
+    the worker computing. The descriptor may be closed afterwards."""
 
     def __init__(self, descriptor: int) -> None:
         self.times = memoryview(mmap.mmap(descriptor, _SIZE)).cast("d")
 
     def covers(self, now_s: float) -> bool:
-        """Returns whether a handler of the child runs, and still has time."""
+        """Returns whether a handler of the child process is running and has not passed its deadline."""
         return now_s < self.times[_DEADLINE]
 
     def vouch(self, now_s: float) -> None:
-        """Notes that the child computes. Only the supervisor may call this."""
+        """Records that the child process is silent because a handler is computing. Only the supervisor may call this."""
         self.times[_VOUCHED] = now_s
 
 
 class _Runs:
-    """The handlers that run in this process. Any thread may call any method."""
+    """Tracks the deadlines of the handlers that run in this process, and shares the latest with the supervisor. Thread-safe."""
 
     def __init__(self, page: Page) -> None:
         self._times = page.times
         self._lock = threading.Lock()
         self._deadlines: dict[object, float] = {}
         self._lost_s: dict[object, float] = {}
-        """The seconds for which a run has stood still while another one may have computed."""
+        """For each run, the seconds for which it was stalled while another run may have held the GIL."""
         self._ran_at = time.monotonic()
         self._computed_at = self._frozen_at = -math.inf
-        """When the last standstill of each kind ended."""
+        """When the last stall caused by a computing handler ended, and the last stall in which the process was frozen."""
 
     def enter(self, run: object, deadline_s: float) -> None:
         with self._lock:
@@ -125,7 +126,8 @@ class _Runs:
     def withdraw(self) -> None:
         with self._lock:
             self._times[_DEADLINE] = 0.0
-            self._times = memoryview(bytearray(_SIZE)).cast("d")  # for a call that has begun
+            # A call that is already under way must not write to the shared memory any more.
+            self._times = memoryview(bytearray(_SIZE)).cast("d")
 
     def _due(self, run: object) -> float:
         return self._deadlines[run] + self._lost_s.get(run, 0.0)
@@ -134,7 +136,8 @@ class _Runs:
         self._times[_DEADLINE] = max(map(self._due, self._deadlines), default=0.0)
 
     def _catch_up(self) -> None:
-        """Accounts for a standstill that has just ended, before the runs change."""
+        """Checks whether the process has just been stalled, and records whether it was computing or frozen. Must be called
+        before runs are added or removed."""
         began_s = self._ran_at
         now_s = time.monotonic()
         vouched_s = self._times[_VOUCHED]
@@ -145,11 +148,14 @@ class _Runs:
             self._frozen_at = now_s
         if vouched_s > began_s:
             self._computed_at = now_s
-            self._give_back(began_s, min(now_s, vouched_s + _LATE_S))
+            self._extend_deadlines(began_s, min(now_s, vouched_s + _LATE_S))
 
-    def _give_back(self, began_s: float, ended_s: float) -> None:
-        """Nobody knows which run has held the lock. So each gets the time back for which another one may have held it, unless
-        its own deadline had passed before: none gets time for ever."""
+    def _extend_deadlines(self, began_s: float, ended_s: float) -> None:
+        """Extends the deadlines of runs after a stall in which one of them held the GIL.
+
+        It is unknown which run that was. So each gets back the time for which another run may have held the GIL. A run whose
+        own deadline had passed before the stall gets nothing, so that none is extended for ever.
+        """
         if len(self._deadlines) < 2:
             return
         *_, second_s, latest_s = sorted(map(self._due, self._deadlines))
@@ -164,13 +170,14 @@ _runs: _Runs | None = None
 
 
 def attach(page: Page) -> None:
-    """Begins to tell the supervisor. From now on ``beat`` must be called more often than every ``QUIET_S`` seconds."""
+    """Starts sharing the handlers' deadlines with the supervisor. From now on ``beat`` must be called more often than every
+    ``QUIET_S`` seconds."""
     global _runs
     _runs = _Runs(page)
 
 
 def detach() -> None:
-    """Ends that: no handler excuses this process's silence any more."""
+    """Stops sharing deadlines with the supervisor, so that a running handler no longer excuses missing heartbeats."""
     global _runs
     runs, _runs = _runs, None
     if runs is not None:
@@ -193,28 +200,29 @@ def enter(run: object, deadline_s: float) -> None:
 
 
 def postpone(run: object, seconds: float) -> None:
-    """Moves the deadline of a run that has waited for a connection."""
+    """Postpones the deadline of a handler run by the ``seconds`` that it has waited for a connection."""
     if (runs := _runs) is not None:
         runs.postpone(run, seconds)
 
 
 def leave(run: object) -> None:
-    """Notes that it has returned. May be repeated."""
+    """Records that the user code of ``run`` has returned. May be called more than once."""
     if (runs := _runs) is not None:
         runs.leave(run)
 
 
 def beat() -> None:
-    """Notes that this process runs, and takes back the deadlines of handlers that have returned."""
+    """Records that this process is not stalled, and withdraws the deadlines of handlers that have returned."""
     if (runs := _runs) is not None:
         runs.beat()
 
 
 def left_s(run: object) -> float:
-    """Returns the seconds that a run still has after its deadline, because another one has kept it from running."""
+    """Returns the extra seconds that a handler run still has after its deadline, because another run has held the GIL."""
     return 0.0 if (runs := _runs) is None else runs.left_s(run)
 
 
 def computed_since(since_s: float) -> bool:
-    """Returns whether this process has stood still since then, and only while a handler computed within its time."""
+    """Returns whether this process has been stalled since ``since_s``, and only by handlers that held the GIL within their
+    deadlines."""
     return (runs := _runs) is not None and runs.computed_since(since_s)

@@ -1,8 +1,8 @@
 """Raises an exception in another thread, but only while that thread runs a user's handler.
 
-Python delivers such an exception between two bytecodes, wherever the thread is then. So this module reads the thread's stack
-first. No thread runs between the last look at it and the request, because both are made without executing a bytecode. That
-needs CPython with ``ctypes`` and its global lock; elsewhere nothing is raised.
+Python delivers such an exception between two bytecodes, wherever the thread is then. So this module inspects the thread's stack
+first. No thread can run between the last inspection and the request, because both are made without executing a bytecode. That
+needs CPython with ``ctypes`` and the GIL; elsewhere nothing is raised.
 """
 
 from __future__ import annotations
@@ -19,14 +19,16 @@ __all__ = ["Interrupted", "interrupt", "receive_interrupt"]
 
 _CALLERS = ("bothends.handling.running.middleware.", "bothends.django.task_runs.TaskRun._call")
 """The functions of this package whose callees may be interrupted. The function given to ``ctx.once`` is not among them: a
-payment that is torn off between two of its requests is worse than a late one."""
+payment that is aborted between two of its requests is worse than a late one."""
 _SPARED_PACKAGES = frozenset({"asgiref", "importlib", "logging"})
-"""An exception could leave the locks of imports and logs taken. asgiref waits for a coroutine, which is cancelled instead."""
+"""Packages that are never interrupted. An exception could leave the locks of imports and logging held. asgiref waits for a
+coroutine, which is cancelled instead."""
 _SPARED_FUNCTIONS = frozenset({"__enter__", "__exit__", "__del__"})
 
 
 class Interrupted(BaseException):
-    """Ends a handler whose work was given up. ``except Exception`` does not catch it."""
+    """Raised inside a handler that has exceeded its timeout or the worker's stop timeout. ``except Exception`` does not catch
+    it."""
 
     def __str__(self) -> str:
         return "the handler has run longer than timeout_s, or the worker's stop_timeout_s is over"
@@ -47,8 +49,8 @@ _request = _find_request_function()
 
 
 def interrupt(thread_id: int) -> bool:
-    """Has ``Interrupted`` raised in the thread, which must be alive. If it waits in a call, that call ends first. Returns False
-    if the thread is in code that must not be interrupted; it is worth trying again later."""
+    """Raises ``Interrupted`` in another thread, which must be alive. If the thread is blocked in a call, that call returns
+    first. Returns False if the thread is in code that must not be interrupted, so that the caller can try again later."""
     if _request is None or not getattr(sys, "_is_gil_enabled", lambda: True)():
         return False
     frame = sys._current_frames().get(thread_id)
@@ -74,7 +76,7 @@ def receive_interrupt() -> None:
 
 
 def _is_in_handler(innermost: FrameType) -> bool:
-    """Returns whether the stack ends with foreign code that one of ``_CALLERS`` has called."""
+    """Returns whether a thread's stack ends in user code that one of ``_CALLERS`` has called."""
     frame: FrameType | None = innermost
     while frame is not None:
         module = str(frame.f_globals.get("__name__"))

@@ -18,11 +18,11 @@ _AT_ONCE_MAX = 1_000
 
 
 def reap_orphans(started: Iterable[Popen[bytes]], earlier: Collection[int]) -> None:
-    """Reaps the orphans that have ended. Never blocks.
+    """Reaps the orphaned processes that have ended. Never blocks.
 
-    No exit status is taken from its owner. Those of ``started`` stay with their ``Popen``. Children of the application
-    are left alone: the ``earlier`` ones from before any worker, those of other threads, and those in this process's own
-    session. Orphans come from workers, which have other sessions.
+    It never takes an exit status that other code waits for. The processes in ``started`` are polled through their ``Popen``.
+    The application's children are left alone: those in ``earlier``, which existed before any worker, those of other threads,
+    and those in this process's own session. Orphans come from workers, which have other sessions.
     """
     if sys.platform != "linux":
         return
@@ -34,24 +34,26 @@ def reap_orphans(started: Iterable[Popen[bytes]], earlier: Collection[int]) -> N
             known.pop(pid).poll()
         elif not _adopts():
             return
-        elif not _reap(pid, earlier):  # the kernel names this one until its owner waits for it
+        elif not _reap(pid, earlier):
+            # This process belongs to the application, and waitid() returns it until its owner reaps it. So try the other
+            # children one by one.
             for other in children() - known.keys():
                 _reap(other, earlier)
             return
 
 
 def _first_ended() -> int | None:
-    """Returns a child that has ended, and leaves its exit status."""
+    """Returns the pid of a child process that has ended, without reaping it. None if there is none."""
     try:
-        found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        status = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
         return None
-    return None if found is None else found.si_pid
+    return None if status is None else status.si_pid
 
 
 def _reap(pid: int, earlier: Collection[int]) -> bool:
     """Reaps a child if it is an orphan and has ended. Returns False if it is the application's."""
-    with contextlib.suppress(ChildProcessError, ProcessLookupError):  # its owner was first
+    with contextlib.suppress(ChildProcessError, ProcessLookupError):  # its owner has reaped it already
         if pid in earlier or os.getsid(pid) == os.getsid(0) or _is_of_a_thread(pid):
             return False
         os.waitpid(pid, os.WNOHANG)
@@ -64,7 +66,8 @@ def _is_of_a_thread(pid: int) -> bool:
 
 
 def children(thread: int | None = None) -> set[int]:
-    """Returns the children of a thread, or of the main one, which gets the orphans. Empty if the kernel does not list them."""
+    """Returns the pids of a thread's child processes, by default those of the main thread, which inherits orphans. Empty if the
+    kernel does not list them."""
     try:
         return set(map(int, Path(f"/proc/self/task/{thread or os.getpid()}/children").read_text().split()))
     except OSError:
@@ -75,7 +78,7 @@ def children(thread: int | None = None) -> set[int]:
 def _adopts() -> bool:
     if os.getpid() == 1:
         return True
-    import ctypes  # a restarted supervisor must not wait for it
+    import ctypes  # imported late, so that a restarted supervisor starts faster
 
     is_subreaper = ctypes.c_int()
     ctypes.CDLL(None).prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(is_subreaper), 0, 0, 0)

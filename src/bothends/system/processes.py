@@ -31,7 +31,7 @@ def this_process(has_server: bool) -> str:
 
 def lives(name: str, has_server: bool) -> bool | None:
     """Returns whether the process with that name still runs. None if it may be on another host, or is hidden from this user."""
-    if name == this_process(has_server):  # asked before each task, and needs no look into /proc
+    if name == this_process(has_server):  # called before each task, so avoid reading /proc
         return True
     host, _, rest = name.rpartition(":")[0].rpartition(":")
     if host != _host(has_server) or not rest.isdigit():
@@ -62,7 +62,7 @@ def is_stopped(pid: int) -> bool:
 
 
 def resident_mb() -> float:
-    """Returns the resident memory of this process. Without /proc, the most that it has had."""
+    """Returns the resident memory of this process in MB, or its peak if there is no /proc."""
     try:
         return int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1024**2
     except OSError:
@@ -94,8 +94,8 @@ def _host(has_server: bool) -> str:
 
 @lru_cache(maxsize=1)
 def _machine() -> str:
-    """Returns a short form of the boot id. If the system hides that or the namespace, nothing tells which processes can see
-    each other. The result is then random, so that each of them counts as another host."""
+    """Returns a short hash of the boot id, which identifies this machine. If the system hides the boot id or the pid namespace,
+    it is unknown which processes can see each other. The result is then random, so that each process counts as another host."""
     is_known = boot_id() not in ("", "unknown") and (_name_space() != "0" or sys.platform != "linux")
     return (hashlib.sha256(boot_id().encode()).digest() if is_known else os.urandom(6))[:6].hex()
 
@@ -131,7 +131,7 @@ def _ask(*command: str) -> str:
     import subprocess  # never needed on Linux
 
     try:
-        said = subprocess.run(
+        completed = subprocess.run(
             command,
             capture_output=True,
             text=True,
@@ -139,6 +139,6 @@ def _ask(*command: str) -> str:
             check=False,
             env={**os.environ, "TZ": "UTC", "LC_ALL": "C"},
         )
-        return said.stdout.strip()
+        return completed.stdout.strip()
     except (OSError, subprocess.TimeoutExpired):
         return ""

@@ -37,14 +37,14 @@ def directory(given: str | None = None) -> Path:
         path = Path("/tmp") / f"bothends-{os.getuid()}"
     try:
         path.mkdir(mode=0o700, parents=bool(given), exist_ok=True)
-        found = path.lstat()
+        status = path.lstat()
     except OSError as error:
         raise ConfigError(f"the runtime directory {path} cannot be used ({error}); {_ANOTHER}") from error
-    if not given and (not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & 0o022):
+    if not given and (not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o022):
         raise ConfigError(f"{path} is not a directory of this user alone; remove it, or {_ANOTHER}")
     if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
         raise ConfigError(
-            f"user {os.getuid()} may not read and write the runtime directory {path}, which belongs to user {found.st_uid}; "
+            f"user {os.getuid()} may not read and write the runtime directory {path}, which belongs to user {status.st_uid}; "
             f"allow it (chown, or fsGroup in Kubernetes), or {_ANOTHER}"
         )
     return path
@@ -63,7 +63,7 @@ class MemberNumber:
         self._where = where
         self._files: list[IO[bytes]] = []
         self._lock = threading.Lock()
-        """Lets any thread call ``keep`` and ``release``."""
+        """Makes ``keep`` and ``release`` thread-safe."""
         if index is not None:
             self.index = index
             return

@@ -11,7 +11,8 @@ _clean_ups = threading.local()
 
 
 def at_thread_end(clean_up: Callable[[], object]) -> None:
-    """Has ``end_thread`` call this function on the current thread, once however often it is given."""
+    """Registers a function for ``end_thread`` to call on the current thread. It is called once, however often it is
+    registered."""
     vars(_clean_ups).setdefault("functions", set()).add(clean_up)
 
 

@@ -67,10 +67,11 @@ def _prefix(database: str) -> str:
 
 @cache
 def _sender(pid: int) -> socket.socket:
-    """Returns the socket of the process ``pid``, which is this one. After a fork the child gets its own."""
-    made = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    made.setblocking(False)
-    return made
+    """Returns the socket from which this process sends notifications. It is cached by ``pid``, so that a forked child gets its
+    own."""
+    sender = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    sender.setblocking(False)
+    return sender
 
 
 def _send(path: str) -> None:
@@ -79,7 +80,8 @@ def _send(path: str) -> None:
     except ConnectionRefusedError:
         _remove(path)  # its relay is dead
     except OSError:
-        return  # gone; or full, since that relay has unread notifications
+        # the socket is gone, or full because its relay has unread notifications
+        return
 
 
 def _remove(path: str) -> None:
@@ -115,12 +117,12 @@ class WakeUp:
             return
         try:
             path = directory(runtime_dir) / f"{_prefix(database)}{os.getpid()}-{os.urandom(2).hex()}"
-            door = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-            door.setblocking(False)
-            door.bind(str(path))
+            receiver = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+            receiver.setblocking(False)
+            receiver.bind(str(path))
         except (OSError, ConfigError):
             return
-        self._socket = door
+        self._socket = receiver
         self._path = path
 
     def wait(self, timeout_s: float, also: Sequence[Readable] = ()) -> bool:

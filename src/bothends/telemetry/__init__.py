@@ -1,1 +1,1 @@
-"""Logs of the relays, workers and commands."""
+"""Logs, metrics, traces and Sentry reports of the relays, workers and commands."""

@@ -51,10 +51,11 @@ _about: ContextVar[about | None] = ContextVar("bothends_log_about", default=None
 
 
 class EventLogger:
-    """Writes events: ``log.warning("run_failed", consumer="shop.stock", error=error)``. Fields that are None are left out.
+    """Writes structured log lines: ``log.warning("run_failed", consumer="shop.stock", error=error)``. Fields that are None are
+    left out.
 
-    An application that has set up its own logging gets the fields twice: in the text, for people, and as attributes of the
-    log record, for formatters that use them.
+    An application that has set up its own logging gets the fields twice: in the text, for people, and as attributes of the log
+    record, for formatters that use them.
     """
 
     def __init__(self, name: str) -> None:
@@ -65,15 +66,16 @@ class EventLogger:
         if not self.logger.isEnabledFor(level):
             return
         hide = getattr(_about.get(), "hide", None) or str
-        given = {name: _plain(value, hide) for name, value in fields.items() if value is not None}
-        if isinstance(do := given.get("do"), str):
-            given["do"] = hint(do)
+        values = {name: _plain(value, hide) for name, value in fields.items() if value is not None}
+        if isinstance(do := values.get("do"), str):
+            values["do"] = hint(do)
         # The template must be the same each time, since log collectors such as Sentry group lines by it.
-        template = " ".join([event, *(f"{name}=%({name})s" for name in given)])
-        # An application's formatter prints the text as it is. Secrets are hidden first: escaped, they are not found.
-        shown = {name: one_line(hide(v)) if isinstance(v, str) and not v.isprintable() else v for name, v in given.items()}
+        template = " ".join([event, *(f"{name}=%({name})s" for name in values)])
+        # An application's formatter prints the text as it is, so escape control characters here. Redact first, because an
+        # escaped secret would no longer be found.
+        shown = {name: one_line(hide(v)) if isinstance(v, str) and not v.isprintable() else v for name, v in values.items()}
         self.logger.log(
-            level, template, *([shown] if shown else []), exc_info=exc_info, extra={"event": event, **given}, stacklevel=2
+            level, template, *([shown] if shown else []), exc_info=exc_info, extra={"event": event, **values}, stacklevel=2
         )
 
     debug = partialmethod(_write, logging.DEBUG)
@@ -84,13 +86,13 @@ class EventLogger:
 
 
 def get(name: str = "") -> EventLogger:
-    """Returns the Log that writes to the logger ``bothends.<name>``, or to ``bothends`` without a name."""
+    """Returns the ``StructuredLogger`` for the logger ``bothends.<name>``, or for ``bothends`` without a name."""
     return EventLogger(f"bothends.{name}" if name else "bothends")
 
 
 class about:
-    """Adds fields to every line that this thread or task writes within the block. A class, since it surrounds each run of a
-    handler, and a generator would cost more. ``hide`` redacts the texts of these lines."""
+    """A context manager that adds fields to every log line which this thread or task writes within the block. ``hide`` redacts
+    the texts of these lines. It is a class because it surrounds each run of a handler, and a generator would be slower."""
 
     def __init__(self, fields: Callable[[], Fields], hide: Callable[[str], str] | None = None) -> None:
         self.fields = fields
@@ -104,6 +106,8 @@ class about:
 
 
 class _Muted(logging.Filter):
+    """Drops the log records of threads whose names begin with the filter's name."""
+
     def filter(self, record: logging.LogRecord) -> bool:
         return not (record.threadName or "").startswith(self.name)
 
@@ -113,7 +117,7 @@ def mute(package: str, threads: str) -> None:
     ``outages`` reports their connection errors. Lines from the application's own use of the library stay."""
     for name in list(logging.root.manager.loggerDict):
         logger = logging.getLogger(name)
-        if name.partition(".")[0] == package and not any(isinstance(one, _Muted) for one in logger.filters):
+        if name.partition(".")[0] == package and not any(isinstance(log_filter, _Muted) for log_filter in logger.filters):
             logger.addFilter(_Muted(threads))
 
 
@@ -136,22 +140,24 @@ class MessageFields(logging.Filter):
 
 
 def _redact(record: logging.LogRecord, hide: Callable[[str], str]) -> None:
-    """Changes only the parts that have something to hide, since log collectors group by template and exception."""
-    given = vars(record)
-    given["_redacted"] = True
+    """Redacts a log record in place. Changes only the parts that contain a secret, since log collectors group records by
+    template and exception."""
+    attributes = vars(record)
+    attributes["_redacted"] = True
     try:
         if (hidden := hide(text := record.getMessage())) != text:
             record.msg = hidden
             record.args = None
-        for name in given.keys() - _STANDARD:
-            if (hidden := hide(text := str(given[name]))) != text:
-                given[name] = hidden
+        for name in attributes.keys() - _STANDARD:
+            if (hidden := hide(text := str(attributes[name]))) != text:
+                attributes[name] = hidden
     except Exception as error:  # a wrong log call must not fail the handler
         record.msg = f"(line {record.lineno} of {record.filename} cannot be logged: {type(error).__name__})"
         record.args = None
-        given |= dict.fromkeys(given.keys() - _STANDARD)
+        attributes |= dict.fromkeys(attributes.keys() - _STANDARD)
     if record.exc_info and (raised := record.exc_info[1]) is not None:
-        hidden = traceback_of(raised, hide)  # Python's own indents the texts in a group, so a secret of several lines is missed
+        # Python's own formatter indents the texts in an exception group, so a secret of several lines would be missed.
+        hidden = traceback_of(raised, hide)
         if (
             not is_small(raised)
             or hidden != traceback_of(raised)
@@ -182,10 +188,10 @@ def setup(format: str = "auto", level: str = "info", stream: TextIO | None = Non
 
 @contextlib.contextmanager
 def importing() -> Iterator[None]:
-    """Surrounds the import of the application, after ``setup``. Its ``logging.basicConfig`` would do nothing while the root
-    logger has a handler, so ours serves as the last resort meanwhile."""
+    """Surrounds the import of the application, after ``setup``. The application's ``logging.basicConfig`` would do nothing
+    while the root logger has a handler, so the handler of bothends is moved to ``logging.lastResort`` meanwhile."""
     root, last_resort = logging.getLogger(), logging.lastResort
-    handler = logging.lastResort = next(one for one in root.handlers if isinstance(one, _Quiet))
+    handler = logging.lastResort = next(candidate for candidate in root.handlers if isinstance(candidate, _Quiet))
     level, own_level = root.level, get().logger.level
     root.removeHandler(handler)
     try:
@@ -197,10 +203,14 @@ def importing() -> Iterator[None]:
 
 
 def _install(handler: logging.Handler, level: int) -> None:
-    """Puts ``handler`` first, so that its filter has redacted a record before the application's handlers get it."""
+    """Makes ``handler`` the first handler of the root logger, so that its filter has redacted a record before the application's
+    handlers get it."""
     root = logging.getLogger()
-    kept = [one for one in root.handlers if not isinstance(one, _Quiet) and not _writes_to_console(one)]
-    root.handlers[:] = [handler, *(one if isinstance(one, _Forwarder) else _Forwarder(one, root.level) for one in kept)]
+    kept = [existing for existing in root.handlers if not isinstance(existing, _Quiet) and not _writes_to_console(existing)]
+    root.handlers[:] = [
+        handler,
+        *(existing if isinstance(existing, _Forwarder) else _Forwarder(existing, root.level) for existing in kept),
+    ]
     root.setLevel(level)
 
 
@@ -224,14 +234,15 @@ class _Forwarder(logging.Handler):
         super().__init__()
         self._target = target
         self._root_level = root_level
-        self._sends_mails = any(kind.__name__ in ("SMTPHandler", "AdminEmailHandler") for kind in type(target).__mro__)
+        self._sends_mails = any(base.__name__ in ("SMTPHandler", "AdminEmailHandler") for base in type(target).__mro__)
 
     def handle(self, record: logging.LogRecord) -> bool:
         logger, has_level = logging.getLogger(record.name), False
         while logger.parent is not None:
             if self._target in logger.handlers or (self._sends_mails and logger.name == "bothends"):
                 return False
-            has_level |= bool(logger.level) and logger.name != "bothends"  # `setup` has set that one
+            # `setup` has set the level of "bothends", not the application
+            has_level |= bool(logger.level) and logger.name != "bothends"
             logger = logger.parent
         if record.levelno < max(self._target.level, 0 if has_level else self._root_level):
             return False
@@ -255,7 +266,7 @@ def _log_warning(
 
 
 class _Quiet(logging.StreamHandler[TextIO]):
-    """Ignores write errors, so that a closed pipe does not stop the process."""
+    """A stream handler that ignores write errors, so that a closed pipe does not stop the process."""
 
     def handleError(self, record: logging.LogRecord) -> None:
         if not isinstance(sys.exc_info()[1], OSError):
@@ -264,17 +275,23 @@ class _Quiet(logging.StreamHandler[TextIO]):
 
 def _record_fields(record: logging.LogRecord, always: dict[str, object]) -> dict[str, object]:
     at = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
-    ours = record.name.startswith("bothends") and hasattr(record, "event")
+    is_event = record.name.startswith("bothends") and hasattr(record, "event")
     line: dict[str, object] = {
         "at": at.replace("+00:00", "Z"),
         "level": record.levelname.lower(),
-        "event": getattr(record, "event", "") if ours else _cut(record.getMessage()),
+        "event": getattr(record, "event", "") if is_event else _cut(record.getMessage()),
         **always,
     }
     if not record.name.startswith("bothends"):
         line["logger"] = record.name
     for name, value in vars(record).items():
-        if name in _STANDARD or name.startswith("_") or value is None or len(line) >= FIELDS_MAX or (ours and name == "event"):
+        if (
+            name in _STANDARD
+            or name.startswith("_")
+            or value is None
+            or len(line) >= FIELDS_MAX
+            or (is_event and name == "event")
+        ):
             continue
         line[name if name not in line else f"{name}_"] = "(not logged)" if name in _NEVER else _plain(value)
     if record.exc_info and (error := record.exc_info[1]) is not None:
@@ -287,7 +304,8 @@ def _record_fields(record: logging.LogRecord, always: dict[str, object]) -> dict
 
 
 def _plain(value: Any, hide: Callable[[str], str] = str) -> object:
-    """Returns a field's value within the limits. What is cut here is redacted first: ``MessageFields`` would be too late."""
+    """Converts a log field's value into JSON types of limited length. Text is redacted before it is truncated, since
+    ``MessageFields`` could not recognise a truncated secret."""
     if (type(value) is str and len(value) <= VALUE_MAX) or isinstance(value, _NUMBERS):
         return value
     if isinstance(value, bytes):

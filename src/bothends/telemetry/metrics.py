@@ -1,7 +1,7 @@
-"""Declares every metric, adds up numbers, and gives them to ``prometheus-client``, which is imported only then.
+"""Declares every metric, sums up values, and exports them through ``prometheus-client``, which is imported only when needed.
 
-The name says how to combine processes. Counters, histograms and ``bothends_process_*`` belong to one process: add them up.
-Every other gauge is a fact of a database or broker, the same whichever process reports it: take the maximum.
+A metric's name says how to combine processes. Counters, histograms and ``bothends_process_*`` belong to one process: add them
+up. Every other gauge describes a database or broker, and is the same whichever process reports it: take the maximum.
 """
 
 from __future__ import annotations
@@ -37,11 +37,13 @@ __all__ = [
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 BUCKETS_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 3600.0)
 TOPICS_MAX, OTHER = 100, "(other)"
-"""Most topics with a label of their own, and the label of the rest. Applications can make up topics while they run."""
+"""Largest number of topics with a label value of their own, and the label value for the rest. Applications can make up topics
+while they run."""
 TASKS_MAX = 200
-"""Most tasks with a label of their own."""
+"""Largest number of Django tasks with a label value of their own."""
 _BOUNDED = {"relay_published_total": (1, TOPICS_MAX), "task_duration_seconds": (2, TASKS_MAX)}
-"""By metric: the place in its series of a label whose values are not declared, and the most values."""
+"""For each metric that has a label with arbitrary values: that label's index in the series, and the largest number of
+values."""
 
 Series = tuple[str, ...]
 """A metric's name without ``bothends_``, and the values of its labels."""
@@ -181,13 +183,13 @@ class Collector:
 
     def collect(self) -> Iterator[Family]:
         families: dict[str, Family] = {}
-        for (short, *given), numbers in sorted(self._read().items()):
+        for (short, *label_values), numbers in sorted(self._read().items()):
             metric = _ALL[short]
             name = f"bothends_{short}"
             if name not in families:
                 families[name] = client().Metric(name.removesuffix("_total"), metric.help, metric.kind)
             add = families[name].add_sample
-            labels = dict(zip(metric.labels.split(), map(inert, given), strict=True))
+            labels = dict(zip(metric.labels.split(), map(inert, label_values), strict=True))
             if metric.kind != "histogram":
                 add(name, labels, numbers[0])
                 continue

@@ -37,7 +37,7 @@ class _Outage:
     refusal_told_at: float = -math.inf
     failures: int = 0
     error: object = None
-    """The latest one."""
+    """The latest error of this outage."""
     failing: dict[str, float] = field(default_factory=dict)
     """Relays and consumers that cannot use the server, and the time of their last try. Empty: the outage is over."""
 
@@ -47,9 +47,11 @@ _lock = threading.Lock()
 
 
 def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
-    """Records that ``user`` cannot use the server at ``url``. Call it at each failed try. ``user`` is the name of a consumer or
-    relay; a space and the part of it that failed may follow, which lines don't show. ``refused`` says that the error of a
-    database will last; that of a broker says so itself."""
+    """Records that ``user`` cannot use the server at ``url``. Call it at each failed try.
+
+    ``user`` is the name of a consumer or relay, optionally followed by a space and the part that failed, which is not logged.
+    ``refused`` marks a database error that will not end by itself. A broker's error carries that information itself.
+    """
     now = time.monotonic()
     refused = refused or (isinstance(error, PublishError) and error.lasts)
     with _lock:
@@ -84,8 +86,8 @@ def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
 
 
 def lasting(users: Collection[str], least_s: float) -> tuple[str, object] | None:
-    """Returns the URL and the latest error of an outage in which one of ``users`` has just failed, if it had lasted
-    ``least_s`` seconds by then."""
+    """Returns the URL and the latest error of an ongoing outage, or None. The outage counts if one of ``users`` has failed
+    recently, and if it had lasted ``least_s`` seconds by then."""
     now = time.monotonic()
     with _lock:
         for url, outage in _outages.items():

@@ -35,8 +35,9 @@ class _Server(socketserver.ThreadingTCPServer):
         super().__init__((host, port), _Request)
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        """Drops the oldest client if there are too many. Refusing the newest would let idle clients fail the probes."""
-        self._clients = [*(one for one in self._clients if one.fileno() >= 0), request]
+        """Accepts a connection, and closes the oldest one if there are too many. If the newest were refused instead, idle
+        clients could make the health probes fail."""
+        self._clients = [*(connection for connection in self._clients if connection.fileno() >= 0), request]
         if len(self._clients) > CLIENTS_MAX:
             try:
                 self._clients.pop(0).shutdown(socket.SHUT_RDWR)
@@ -84,7 +85,8 @@ class _Request(BaseHTTPRequestHandler):
 
 @contextmanager
 def serving(host: str, port: int, metrics: Callable[[], str], dead: Problems = list, unready: Problems = list) -> Iterator[str]:
-    """Serves until the block ends, and yields the URL of the metrics. ``dead`` and ``unready`` say why a probe must fail."""
+    """Serves ``/metrics``, ``/livez`` and ``/readyz`` until the block ends, and yields the URL of the metrics. ``dead`` and
+    ``unready`` return the reasons why ``/livez`` and ``/readyz`` must fail."""
     client()
     try:
         server = _Server(host or "127.0.0.1", port, metrics, {"/livez": dead, "/readyz": unready})

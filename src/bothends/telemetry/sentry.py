@@ -1,5 +1,5 @@
-"""Gives runs their own scopes in Sentry, and reports dead letters there, if the application has initialised ``sentry_sdk``
-2 or later. This module never imports it."""
+"""Gives each handler run its own Sentry scopes, and reports dead letters to Sentry, if the application has initialised
+``sentry_sdk`` 2 or later. This module never imports the SDK."""
 
 from __future__ import annotations
 
@@ -19,11 +19,13 @@ _TAGS = ("consumer", "type", "task")
 _TASK_LOGGERS = ("django_tasks", "django.tasks")
 _DEAD_EVENTS = ("message_dead", "on_dead_failed")
 _HOOKS = ("before_send", "before_send_transaction", "before_send_log", "before_send_metric", "before_send_span")
-"""Options through which all passes last. A scope's processors see only events, and not yet the stack of a message."""
+"""The client options whose hooks see everything just before it is sent. A scope's processors see only events, and a message's
+stack is not attached yet."""
 
 
 def active() -> Sentry | None:
-    """Returns Sentry if it is initialised, and adds our hooks to a client that lacks them. Is called for every run."""
+    """Returns a ``SentryReporter`` if the application has initialised Sentry, otherwise None. Adds the hooks of bothends to a
+    client that lacks them. Called for every handler run."""
     if (sdk := sys.modules.get("sentry_sdk")) is None:
         return None
     get_client = getattr(sdk, "get_client", None)  # missing in version 1, and while another thread imports it
@@ -31,23 +33,25 @@ def active() -> Sentry | None:
         return None
     options = client.options
     for name in _HOOKS:
-        if not isinstance(own := options.get(name), _Hook):
-            experiments = options.get("_experiments") or {}  # where a new hook is looked up in its first releases
-            own = own or experiments.get(name)
-            options[name] = hook = _Hook(sdk, _keeping(own) if own and name == "before_send_span" else own)
+        if not isinstance(application_hook := options.get(name), _Hook):
+            experiments = options.get("_experiments") or {}  # older SDK releases look for new hooks here
+            application_hook = application_hook or experiments.get(name)
+            options[name] = hook = _Hook(
+                sdk, _never_dropping(application_hook) if application_hook and name == "before_send_span" else application_hook
+            )
             options["_experiments"] = experiments | {name: hook}
     return Sentry(sdk)
 
 
 def flush() -> None:
-    """Sends what waits, within Sentry's ``shutdown_timeout``. For exits that skip ``atexit``."""
+    """Sends the pending Sentry events, within Sentry's ``shutdown_timeout``. For exits that skip ``atexit``."""
     if (sentry := active()) is not None:
         with guarded():
             sentry.sdk.flush()
 
 
 class Scopes(NamedTuple):
-    """What Sentry knows about one run."""
+    """The Sentry scopes and the transaction name of one handler run."""
 
     isolation: Any
     current: Any
@@ -55,10 +59,13 @@ class Scopes(NamedTuple):
 
 
 class Sentry(NamedTuple):
+    """Creates Sentry scopes for handler runs and reports dead letters, through the application's ``sentry_sdk`` module."""
+
     sdk: Any
 
     def scopes(self, name: str, fields: Mapping[str, object], hiding: Hiding | None) -> Scopes:
-        """Returns new scopes. They begin with what the application has set at its start, but without breadcrumbs."""
+        """Returns new Sentry scopes for one run. They inherit what the application has set at its start, except for
+        breadcrumbs."""
         isolation = self.sdk.Scope.get_isolation_scope().fork()
         current = self.sdk.Scope.get_current_scope().fork()
         isolation.clear_breadcrumbs()
@@ -73,12 +80,13 @@ class Sentry(NamedTuple):
         return Scopes(isolation, current, name)
 
     def enter(self, scopes: Scopes) -> None:
-        """Makes these the scopes of the current ``contextvars`` context, for good."""
+        """Makes ``scopes`` the Sentry scopes of the current ``contextvars`` context. The previous scopes are not restored."""
         self.sdk.Scope.set_isolation_scope(scopes.isolation)
         self.sdk.Scope.set_current_scope(scopes.current)
 
     def dead(self, scopes: Scopes, reason: str, error: BaseException | str, group: str) -> None:
-        """Reports a dead letter. Those without a traceback are one issue if they have the same ``group``."""
+        """Reports a dead letter to Sentry. Reports without a traceback are grouped into one issue if they have the same
+        ``group``."""
         context = copy_context()
         current = scopes.current.fork()
         named = {"transaction": scopes.name, "transaction_info": {"source": "task"}}
@@ -90,13 +98,15 @@ class Sentry(NamedTuple):
         if isinstance(error, str):
             context.run(self.sdk.capture_message, error, level="error", **more)
         else:
-            vars(error).pop("_handled_by_sentry", None)  # the handler may have logged it, which makes this no duplicate
+            # The handler may have logged this error already. Without this, Sentry would drop the report as a duplicate.
+            vars(error).pop("_handled_by_sentry", None)
             context.run(self.sdk.capture_exception, error, **more)
 
 
 @contextmanager
 def guarded() -> Iterator[None]:
-    """Surrounds each use of ``Sentry``. A fault of its version or of the application's transport must not stop the work."""
+    """Logs and suppresses errors from the use of Sentry. An incompatible SDK version or a failing transport must not stop the
+    work."""
     try:
         yield
     except Exception as error:
@@ -104,7 +114,8 @@ def guarded() -> Iterator[None]:
 
 
 class _Run(NamedTuple):
-    """The event processor of one run. Unlike a context variable, it also reaches the threads that the handler starts."""
+    """The Sentry event processor of one handler run. It carries the run's redactor and, unlike a context variable, also reaches
+    the threads that the handler starts."""
 
     hiding: Hiding | None
 
@@ -113,19 +124,21 @@ class _Run(NamedTuple):
 
 
 class _Hook(NamedTuple):
-    """Sees what is about to be sent, after the application's own hook. Sentry drops an event if this raises an error."""
+    """A Sentry ``before_send`` hook that runs after the application's own hook. It redacts the item, and drops log lines about
+    dead letters. Sentry drops an event if this raises an error."""
 
     sdk: Any
     own: Callable[[Any, Any], Any] | None
 
     def __call__(self, item: Any, hint: Any) -> Any:
         record = hint.get("log_record")
-        if record is not None and _tells_of_dead_letter(record):
+        if record is not None and _is_dead_letter_log(record):
             return None  # the dead letter has an event of its own
         if (item := item if self.own is None else self.own(item, hint)) is None:
             return None
         for frame in _frames(item):
-            if _is_ours(frame.get("module")):  # they hold other messages than the run's, and URLs
+            # Frames of bothends can hold URLs, and messages of other runs, which would not be redacted.
+            if _is_ours(frame.get("module")):
                 frame.pop("vars", None)
         for run in self.sdk.Scope.get_isolation_scope()._event_processors:
             if isinstance(run, _Run) and run.hiding is not None:
@@ -133,19 +146,20 @@ class _Hook(NamedTuple):
         return item
 
 
-def _keeping(own: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
-    """If a hook drops a span or fails, Sentry sends the span as it was. So it must be redacted then too."""
+def _never_dropping(hook: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
+    """Wraps the application's span hook so that it always returns a span. If a hook drops a span or fails, Sentry sends the
+    span as it was, so it must be redacted in that case too."""
 
     def keeping(span: Any, hint: Any) -> Any:
         with guarded():
-            if isinstance(changed := own(span, hint), dict) and "name" in changed:
+            if isinstance(changed := hook(span, hint), dict) and "name" in changed:
                 return changed
         return span
 
     return keeping
 
 
-def _tells_of_dead_letter(record: Any) -> bool:
+def _is_dead_letter_log(record: Any) -> bool:
     return hasattr(record, "_dead_letter") or (_is_ours(record.name) and getattr(record, "event", "") in _DEAD_EVENTS)
 
 
@@ -155,5 +169,5 @@ def _is_ours(module: str | None) -> bool:
 
 def _frames(event: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
     for part in ("exception", "threads"):
-        for one in (event.get(part) or {}).get("values") or ():
-            yield from (one.get("stacktrace") or {}).get("frames") or ()
+        for entry in (event.get(part) or {}).get("values") or ():
+            yield from (entry.get("stacktrace") or {}).get("frames") or ()

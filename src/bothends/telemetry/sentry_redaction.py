@@ -1,7 +1,8 @@
-"""Applies ``Service(redact=...)`` to what Sentry gets from a run.
+"""Applies ``Service(redact=...)`` to what Sentry receives from a handler run.
 
-Texts lose what they quote of the run's messages. The application's own data, such as local variables, also loses the values
-under hidden names, in dicts and within a ``repr``: there a date of a message no longer looks as it did in JSON.
+Secret values of the run's messages are removed from all texts. In the application's own data, such as local variables, values
+are also removed by field name, in dicts and within a ``repr``, because there a value such as a date no longer looks as it did
+in JSON.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ Path = tuple[str, ...]
 
 
 class Hiding:
-    """``hide`` redacts a text that may quote the run's messages."""
+    """Redacts the data that Sentry sends for one handler run. ``hide`` redacts a text that may quote the run's messages."""
 
     def __init__(self, redactor: Redactor, hide: Callable[[str], str]) -> None:
         self._redactor = redactor
@@ -43,21 +44,22 @@ class Hiding:
     def shown(self, item: dict[str, Any], hint: dict[str, Any]) -> Any:
         """Redacts an event, a log line, a metric or a span, and the attachments in its ``hint``."""
         if hint.get("attachments"):
-            hint["attachments"] = [self._attachment(one) for one in hint["attachments"]]
-        return self._part({name: value for name, value in item.items() if name != "_meta"})  # that repeats the keys of dicts
+            hint["attachments"] = [self._attachment(attachment) for attachment in hint["attachments"]]
+        # `_meta` is left out because it repeats the keys of dicts, which may be secret.
+        return self._part({name: value for name, value in item.items() if name != "_meta"})
 
     def _attachment(self, attachment: Any) -> Any:
         body = self._redactor.body(attachment.to_envelope_item().get_bytes())
         return type(attachment)(bytes=body, filename=self._text(attachment.filename), content_type=attachment.content_type)
 
     def _part(self, value: Any, depth: int = 0) -> Any:
-        """Redacts a part whose names are Sentry's."""
+        """Redacts a part of a Sentry event whose field names are defined by Sentry, not by the application."""
         if depth > _DEPTH_MAX:
             return HIDDEN
         if isinstance(value, dict):
-            return {name: self._field(name, one, depth + 1) for name, one in value.items()}
+            return {name: self._field(name, item, depth + 1) for name, item in value.items()}
         if isinstance(value, list | tuple):
-            return [self._part(one, depth + 1) for one in value]
+            return [self._part(item, depth + 1) for item in value]
         if value is None or isinstance(value, bool | int | float | datetime):
             return value
         return self._text(_as_text(value))
@@ -66,13 +68,13 @@ class Hiding:
         if name in _SENTRYS_OWN:
             return value
         if name == "dynamic_sampling_context" and isinstance(value, dict):  # becomes a header of the envelope
-            return {key: self._part(one, depth) if key == "transaction" else one for key, one in value.items()}
+            return {key: self._part(item, depth) if key == "transaction" else item for key, item in value.items()}
         if name in ("pre_context", "context_line", "post_context") and value:  # source code, where ``email=`` is no value
             return [self._hide(str(line)) for line in value] if isinstance(value, list) else self._hide(str(value))
         if name == "contexts":
             return {
-                key: self._part(one, depth) if key in ("trace", "bothends") else self._data(one, (key,), depth)
-                for key, one in value.items()
+                key: self._part(context, depth) if key in ("trace", "bothends") else self._data(context, (key,), depth)
+                for key, context in value.items()
             }
         return self._data(value, (), 0) if name in _APPLICATIONS else self._part(value, depth)
 
@@ -83,9 +85,9 @@ class Hiding:
         if depth > _DEPTH_MAX:
             return HIDDEN
         if isinstance(value, Mapping):
-            return {self._text(str(key)): self._data(one, (*path, str(key)), depth + 1) for key, one in value.items()}
+            return {self._text(str(key)): self._data(item, (*path, str(key)), depth + 1) for key, item in value.items()}
         if isinstance(value, list | tuple | set | frozenset):
-            return [self._data(one, path, depth + 1) for one in value]
+            return [self._data(item, path, depth + 1) for item in value]
         text = _as_text(value)
         shown = self._redactor.text(self._text(text, path), path)
         return value if shown == text and isinstance(value, bool | int | float) else shown

@@ -33,7 +33,8 @@ _log = logs.get("traces")
 
 
 def spans_of(provider: trace.TracerProvider) -> Spans | None:
-    """Returns None if the provider records nothing: there is no SDK, or ``OTEL_SDK_DISABLED`` is set."""
+    """Returns a ``SpanRecorder`` for the tracer provider, or None if the provider records nothing: there is no SDK, or
+    ``OTEL_SDK_DISABLED`` is set."""
     if isinstance(provider, trace.ProxyTracerProvider):
         return None
     tracer = provider.get_tracer("bothends")
@@ -41,21 +42,22 @@ def spans_of(provider: trace.TracerProvider) -> Spans | None:
 
 
 class Spans:
-    """The SDK passes on the errors of the application's sampler. They cost a span, never an event."""
+    """Records OpenTelemetry spans for adding, sending and handling events. An error in the application's sampler loses only the
+    span, never the event."""
 
     def __init__(self, tracer: trace.Tracer) -> None:
         self._tracer = tracer
         self._warn_at = 0.0
 
     def create(self, row: OutboxRow, cause: Message | None = None) -> None:
-        """Records a new event, and writes the span's context into its row.
+        """Records the span for a new event, and writes the span's context into the event's outbox row.
 
         The parent is the current span, unless the row has a ``traceparent`` of its own, or its ``cause`` belongs to another
         trace, as in a batch handler.
         """
         current = trace.get_current_span().get_span_context()
-        given = row.attributes.get("traceparent")
-        inherited = cause is not None and given == cause.traceparent
+        traceparent = row.attributes.get("traceparent")
+        inherited = cause is not None and traceparent == cause.traceparent
         parent = _context(carrier_of(cause) if inherited else row.attributes)
         if not parent.is_valid or (inherited and parent.trace_id == current.trace_id):
             parent = current
@@ -101,28 +103,33 @@ class Spans:
         )
 
     def process(self, consumer: str, messages: Sequence[Message], attempt: int, redrives: int) -> AbstractContextManager[Span]:
-        """Surrounds one call of a handler. A call with several messages begins a trace of its own, linked to their traces."""
+        """Returns the span for one call of a handler, as a context manager. A call with several messages begins a trace of its
+        own, linked to their traces."""
         first = messages[0]
         links = [_context(carrier_of(message)) for message in messages[:LINKS_MAX]]
-        alone = len(messages) == 1
-        own = _about(first) | {"bothends.redrives": redrives} if alone else {"messaging.batch.message_count": len(messages)}
+        is_single = len(messages) == 1
+        details = (
+            _message_attributes(first) | {"bothends.redrives": redrives}
+            if is_single
+            else {"messaging.batch.message_count": len(messages)}
+        )
         return _current(
             self._start(
                 "process",
                 first.topic,
-                links[0] if alone else trace.INVALID_SPAN_CONTEXT,
+                links[0] if is_single else trace.INVALID_SPAN_CONTEXT,
                 links,
                 {
                     "messaging.consumer.group.name": consumer,
                     "cloudevents.event_type": first.type,
                     "bothends.attempt": attempt,
-                    **own,
+                    **details,
                 },
             )
         )
 
     def once(self, name: str) -> AbstractContextManager[Span]:
-        """Surrounds ``ctx.once``."""
+        """Returns the span for one call of ``ctx.once``, as a context manager."""
         parent = trace.get_current_span().get_span_context()
         return _current(self._begin("once", parent, SpanKind.INTERNAL, {"bothends.effect": plain(name)}))
 
@@ -133,7 +140,7 @@ class Spans:
             message.topic,
             _context(carrier_of(message)),
             [],
-            {"messaging.consumer.group.name": consumer, **_about(message)},
+            {"messaging.consumer.group.name": consumer, **_message_attributes(message)},
         )
         if failure is not None:
             span.set_attributes({"error.type": failure.reason, "bothends.fingerprint": failure.fingerprint})
@@ -141,15 +148,16 @@ class Spans:
         span.end()
 
     def fail(self, span: Span, error: BaseException, hide: Callable[[str], str] = str) -> None:
-        """Marks a span as failed. ``record_exception`` would not redact."""
+        """Marks a span as failed, with the error's redacted text and traceback. ``record_exception`` is not used, since it
+        would not redact."""
         if span.is_recording():
-            kind = type(error).__qualname__
+            error_type = type(error).__qualname__
             text = describe_error(error, hide)
-            span.set_attribute("error.type", kind)
+            span.set_attribute("error.type", error_type)
             span.set_status(StatusCode.ERROR, text)
             span.add_event(
                 "exception",
-                {"exception.type": kind, "exception.message": text, "exception.stacktrace": traceback_of(error, hide)},
+                {"exception.type": error_type, "exception.message": text, "exception.stacktrace": traceback_of(error, hide)},
             )
 
     def current_ids(self) -> dict[str, str | None]:
@@ -191,7 +199,7 @@ class Spans:
         )
 
 
-def _about(message: Message) -> dict[str, Any]:
+def _message_attributes(message: Message) -> dict[str, Any]:
     return {
         "messaging.message.id": message.id,
         "messaging.message.conversation_id": message.correlation_id,

@@ -16,11 +16,11 @@ __all__ = ["active", "log_fields", "trace_id"]
 
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 _known: tuple[object, Spans | None] = (None, None)
-"""The tracer provider that was seen last, and what follows from it."""
+"""The tracer provider that was seen last, and its ``SpanRecorder``."""
 
 
 def active() -> Spans | None:
-    """Returns the maker of spans if the application has set a tracer provider. It is called for every event."""
+    """Returns the ``SpanRecorder`` if the application has set a tracer provider, otherwise None. Called for every event."""
     global _known
     if (api := sys.modules.get("opentelemetry.trace")) is None:
         return None
@@ -39,8 +39,8 @@ def active() -> Spans | None:
 
 def trace_id(traceparent: str | None) -> str | None:
     """Returns the 32 digits by which a tracing backend finds the trace. None if the text is no ``traceparent``."""
-    found = _TRACEPARENT.match(traceparent or "")
-    return found[1] if found else None
+    match = _TRACEPARENT.match(traceparent or "")
+    return match[1] if match else None
 
 
 def log_fields(message: Message | None) -> dict[str, str | None]:

@@ -1,4 +1,5 @@
-"""The dashboard and its JSON API, as an ASGI application. It only asks and shows: the acts and numbers are in ``admin``."""
+"""The dashboard and its JSON API, as an ASGI application. It only handles requests and presentation: the operations and the
+statistics are in ``admin``."""
 
 from __future__ import annotations
 

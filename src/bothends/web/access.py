@@ -1,4 +1,4 @@
-"""Identifies the user, and checks that a change comes from the dashboard's own pages.
+"""Identifies the dashboard's user, and checks that a changing request comes from the dashboard's own pages.
 
 The client's address and forwarded headers are never read: behind a proxy, every request looks local.
 """
@@ -40,7 +40,7 @@ Login = Callable[[Request], User | Awaitable[User | None] | None]
 
 
 def tokens_of(setting: str | None) -> dict[str, User]:
-    """Parses the setting ``web_tokens``. Its errors never repeat the text, which has secrets."""
+    """Parses the setting ``web_tokens`` into a user for each secret. Errors never quote the setting, which contains secrets."""
     tokens: dict[str, User] = {}
     entries = [entry.strip() for entry in (setting or "").replace("\n", ",").split(",") if entry.strip()]
     for n, entry in enumerate(entries, 1):
@@ -56,21 +56,25 @@ def tokens_of(setting: str | None) -> dict[str, User]:
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """Checks logins. A session is its time of expiry, signed with the token: so every replica accepts it without a table, and
-    it ends when its token is removed."""
+    """Identifies dashboard users by bearer token, session cookie or the host application's login function.
+
+    A session cookie is its expiry time, signed with the user's token. So every replica accepts it without a session table, and
+    it becomes invalid when the token is removed.
+    """
 
     tokens: Mapping[str, User] = field(repr=False)
     login: Login | None = None
     login_url: str | None = None
     by_link: bool = False
-    """Whether a link may carry the token. Only one that ends with the process may: links end up in logs."""
+    """Whether a login link may carry the token. Allowed only for a token that expires with the process, because links end up in
+    logs."""
     clock: Callable[[], float] = time.time
 
     async def user(self, request: Request) -> User | None:
-        kind, _, token = request.headers.get("authorization", "").partition(" ")
-        found = (self._owner(token) if kind.lower() == "bearer" else None) or self.of_session(request)
-        if found is not None or self.login is None:
-            return found
+        scheme, _, token = request.headers.get("authorization", "").partition(" ")
+        user = (self._owner(token) if scheme.lower() == "bearer" else None) or self.of_session(request)
+        if user is not None or self.login is None:
+            return user
         answer: object = await run_in_threadpool(self.login, request)
         if inspect.isawaitable(answer):
             answer = await answer
@@ -89,19 +93,23 @@ class Access:
             return None
         return next((user for token, user in self.tokens.items() if _same(cookie, _signed(token, until))), None)
 
-    def _owner(self, given: str) -> User | None:
-        return next((user for token, user in self.tokens.items() if _same(given, token)), None)
+    def _owner(self, candidate: str) -> User | None:
+        return next((user for token, user in self.tokens.items() if _same(candidate, token)), None)
 
 
 def cookie_name(request: Request) -> str:
-    """Returns a name with the port in it. Browsers send a cookie to all ports, and a laptop may run several dashboards."""
+    """Returns the name of the session cookie, which includes the port. Browsers send a cookie to all ports of a host, and a
+    laptop may run several dashboards."""
     port = request.headers.get("host", "").rpartition(":")[2]
     return f"bothends{port if port.isascii() and port.isdecimal() else ''}"
 
 
 def is_own(request: Request, *, api: bool) -> bool:
-    """Returns whether a change does not come from another site. Browsers set these headers, and no page can forge them.
-    Programs send neither, and may use the API: it takes only JSON, which no form can send."""
+    """Returns whether a request comes from the dashboard's own origin, as a protection against CSRF.
+
+    Browsers set ``Sec-Fetch-Site`` or ``Origin``, and no page can forge them. Programs send neither, and may use the API: it
+    takes only JSON, which no form can send.
+    """
     if (site := request.headers.get("sec-fetch-site")) is not None:
         return site == "same-origin"
     if (origin := request.headers.get("origin")) is not None:
@@ -113,5 +121,5 @@ def _signed(token: str, until: str) -> str:
     return f"{until}.{hmac.new(token.encode(), f'bothends session {until}'.encode(), 'sha256').hexdigest()}"
 
 
-def _same(one: str, other: str) -> bool:
-    return hmac.compare_digest(one.encode(), other.encode())
+def _same(left: str, right: str) -> bool:
+    return hmac.compare_digest(left.encode(), right.encode())

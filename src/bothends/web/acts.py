@@ -1,4 +1,4 @@
-"""Carries out what operators ask for, by form or API. A request that is sent twice takes effect once."""
+"""Carries out operators' actions, submitted by form or API. A request that is sent twice takes effect once."""
 
 from __future__ import annotations
 
@@ -27,9 +27,11 @@ _CHANGED = "has changed since you saw it, perhaps by your first press. Nothing m
 
 
 class Done(NamedTuple):
+    """The result of an operator's action in the dashboard. ``said`` is the message that the operator sees."""
+
     said: str
     page: str | None
-    """Where the browser goes next. None for a preview, which shows the form again."""
+    """The page to which the browser is redirected. None for a preview, which shows the form again."""
     changed: bool = True
     job: int | None = None
     diff: Sequence[str] = ()
@@ -55,11 +57,11 @@ def start_job(visit: Visit, asked: inputs.NewJob) -> Done:
 
 def cancel_job(visit: Visit, asked: inputs.NumberedAct) -> Done:
     """Cancels a redrive job. Dead letters that it has not reached stay open."""
-    views.job(visit, asked)  # refuses another application's
+    views.job(visit, asked)  # raises NotThere if the job belongs to another application
     database = visit.database(asked.service)
     changed = database.transact(lambda: redrive_jobs.cancel(database.store.admin, asked.id, visit.actor(asked.reason)))
-    said = f"Redrive job {asked.id} {'is cancelled' if changed else 'had ended already'}."
-    return Done(said, f"/jobs/{asked.service}/{asked.id}", changed)
+    message = f"Redrive job {asked.id} {'is cancelled' if changed else 'had ended already'}."
+    return Done(message, f"/jobs/{asked.service}/{asked.id}", changed)
 
 
 def hold(visit: Visit, asked: inputs.Hold) -> Done:
@@ -78,9 +80,9 @@ def release(visit: Visit, asked: inputs.CauseAct) -> Done:
 
 def redrive(visit: Visit, asked: inputs.Redrive) -> Done:
     """Runs the message of one dead letter again."""
-    if empty := [one for one in asked.effects if one.endswith("=done:")]:
+    if empty := [effect for effect in asked.effects if effect.endswith("=done:")]:
         raise ConfigError(f"{empty[0].removesuffix('=done:')}: say what the call returned, as JSON (null for nothing)")
-    decisions = {made.name: made for made in map(decision, asked.effects)}
+    decisions = {parsed.name: parsed for parsed in map(decision, asked.effects)}
 
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
         outcome = yield from redrive_letter(admin, asked.id, visit.actor(asked.reason), decisions)
@@ -126,8 +128,8 @@ def _on_letter(
             return _CHANGED, False
         return (yield from steps(admin))
 
-    said, changed = database.transact(if_as_seen)
-    return Done(f"Dead letter {asked.id} {said}", f"/dead-letters/{asked.service}/{asked.id}", changed)
+    outcome_text, changed = database.transact(if_as_seen)
+    return Done(f"Dead letter {asked.id} {outcome_text}", f"/dead-letters/{asked.service}/{asked.id}", changed)
 
 
 def discard(visit: Visit, asked: inputs.Discard) -> Done:
@@ -179,8 +181,8 @@ def _on_key(visit: Visit, asked: inputs.KeyAct, steps: Callable[..., Steps[str]]
             return Done("This key does not wait any more.", "/keys", False)
         if asked.version and asked.version != views.key_version(now):
             return Done(f"This key {_CHANGED}", "/keys", False)
-        said = yield from steps(admin, name, key, actor=visit.actor(asked.reason), topic=asked.topic)
-        return Done(f"Key {asked.key[:80]}: {said}.", "/keys")
+        outcome_text = yield from steps(admin, name, key, actor=visit.actor(asked.reason), topic=asked.topic)
+        return Done(f"Key {asked.key[:80]}: {outcome_text}.", "/keys")
 
     return database.transact(if_as_seen)
 
@@ -224,10 +226,10 @@ def resend(visit: Visit, asked: inputs.ResendAct) -> Done:
             "/audit",
             False,
         )
-    manifests = sum(one["manifests"] for one in report["topics"])
+    manifests = sum(topic["manifests"] for topic in report["topics"])
     not_kept = ", ".join(report["not_kept"])
-    said = f"Added to the outbox, for its relays: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
-    return Done(said, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
+    message = f"Added to the outbox, for its relays: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
+    return Done(message, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
 
 
 def dismiss(visit: Visit, asked: inputs.Dismiss) -> Done:

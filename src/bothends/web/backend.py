@@ -41,14 +41,15 @@ BUSY = "too many requests wait for the database; try again in a moment"
 
 
 class Backend:
-    """Has at most four connections to each database, and one reading of the status that all visitors share."""
+    """Runs the dashboard's database work in a thread pool. It keeps at most four connections to each database, and caches the
+    status for all users."""
 
     def __init__(self, load: Callable[[], App], clock: Callable[[], float] = time.monotonic) -> None:
         self._app = app = cache(load)
         self._clock = clock
         self.metrics = cache(lambda: DatabaseMetrics(app(), status_hooks()))
         self._threads = ThreadPoolExecutor(THREADS, "bothends-web")
-        self._room = threading.Semaphore(_WAITING_MAX)
+        self._capacity = threading.Semaphore(_WAITING_MAX)
         self._idle: deque[Console] = deque()
         self._reading = threading.Lock()
         self._history = outlook.History()
@@ -61,12 +62,12 @@ class Backend:
             with self._console() as console:
                 return work(console)
 
-        if not self._room.acquire(blocking=False):
+        if not self._capacity.acquire(blocking=False):
             raise HTTPException(503, BUSY)
         try:
             return await asyncio.wrap_future(self._threads.submit(Context().run, lent))
         finally:
-            self._room.release()
+            self._capacity.release()
 
     @contextmanager
     def _console(self) -> Iterator[Console]:
@@ -81,7 +82,8 @@ class Backend:
             self._idle.append(console)
 
     def status(self, console: Console) -> StatusWithTrends:
-        """Returns the status with findings and trends. It is read again after two seconds, and after an act."""
+        """Returns the status with findings and trends. The cached status is read again after two seconds, or after an
+        operator's action."""
         with self._reading:
             if self._read is None or self._clock() - self._read[0] >= FRESH_S or self._read[1] != self._changes:
                 changes, numbers = self._changes, self._status(console)
@@ -96,10 +98,13 @@ class Backend:
         return {
             **numbers,
             "consumers": [
-                {**one, "lag_per_s": self._history.growth_per_s("lag", one["consumer"])} for one in numbers["consumers"]
+                {**consumer, "lag_per_s": self._history.growth_per_s("lag", consumer["consumer"])}
+                for consumer in numbers["consumers"]
             ],
-            "findings": [one.as_json() for one in findings(numbers, status_hooks()) + command_findings(console, None, away)],
-            "forecasts": [one.as_json() for one in outlook.forecasts(console, numbers, self._history)],
+            "findings": [
+                finding.as_json() for finding in findings(numbers, status_hooks()) + command_findings(console, None, away)
+            ],
+            "forecasts": [forecast.as_json() for forecast in outlook.forecasts(console, numbers, self._history)],
             "totals": totals | {"missing": None if away else missing_of(numbers["consumers"])},
             "curves": {name: self._history.curve(name) for name in totals},
         }
@@ -113,8 +118,9 @@ class Backend:
 
 
 def missing_of(consumers: Iterable[ConsumerStatus], field: Literal["missing", "manifests_missing"] = "missing") -> int | None:
-    """Returns how many events, or with another ``field`` manifests, these consumers miss. None if they verify nothing."""
-    counts = [one[field] for consumer in consumers for one in consumer["verified"]]
+    """Returns the number of events that these consumers have not received, or with ``field="manifests_missing"`` the number of
+    manifests. Returns None if they verify no source."""
+    counts = [verified[field] for consumer in consumers for verified in consumer["verified"]]
     return sum(counts) if counts else None
 
 
@@ -125,7 +131,8 @@ def _close(consoles: deque[Console]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """One request of a user. Applications may share a database: a visit finds only the consumers of its own."""
+    """The context of one dashboard request: its user, and its access to databases. Applications may share a database, so it
+    finds only the consumers of this application."""
 
     backend: Backend
     console: Console
@@ -141,9 +148,11 @@ class Visit:
         return self.console.databases(service)[0]
 
     def databases(self) -> list[Database]:
-        """Returns the databases that answer. ``away`` names the others."""
+        """Returns the application's reachable databases. ``away`` names the unreachable ones."""
         away = self.away()
-        return list(dict.fromkeys(self.console.database(one) for one in self.console.app.services if one.name not in away))
+        return list(
+            dict.fromkeys(self.console.database(service) for service in self.console.app.services if service.name not in away)
+        )
 
     def away(self) -> list[str]:
         return [outbox["name"] for outbox in self.status()["outboxes"] if "error" in outbox]
@@ -156,7 +165,8 @@ class Visit:
         return consumer.startswith(self.console.prefixes(database)) or self.console.declares(database, consumer)
 
     def letters(self, service: str, ids: list[int]) -> Database:
-        """Returns the database of these dead letters. Raises NotThere if one is missing, or is another application's."""
+        """Returns the database of these dead letters. Raises NotThere if any of them is missing or belongs to another
+        application."""
         database = self.database(service)
         if not all(self.owns(database, name) for name in set(database.ask(owners(database.store.admin, ids)).values())):
             raise NotThere("this dead letter belongs to another application; open the dashboard of that one")

@@ -1,4 +1,5 @@
-"""Prepares bodies for people: redacted, cut, JSON with its numbers as written, other bytes as hex. Also edits them."""
+"""Prepares message bodies for display: redacted, truncated, JSON with its numbers as written, other bytes as hex. Also applies
+operators' edits to them."""
 
 from __future__ import annotations
 
@@ -22,7 +23,8 @@ _HEX_MAX = 2_048
 
 
 def body_of(body: bytes | None) -> dict[str, Any]:
-    """Describes a body that is redacted already."""
+    """Returns the display form of an already redacted message body: its format, size and text, and whether the text is
+    truncated."""
     if body is None:
         return {"format": "tombstone", "bytes": 0, "cut": False, "text": ""}
     cut = len(body) > SHOWN_MAX
@@ -43,7 +45,8 @@ def body_of(body: bytes | None) -> dict[str, Any]:
 
 
 def editable(redactor: Redactor, body: bytes | None) -> str | None:
-    """Returns the text for the form, or None for a body that a browser would damage or that is hidden as a whole."""
+    """Returns a message body as redacted text for the edit form. Returns None for a body that a browser would damage or that is
+    redacted as a whole."""
     plain = body_of(body)
     if (
         body is None
@@ -56,15 +59,18 @@ def editable(redactor: Redactor, body: bytes | None) -> str | None:
 
 
 class Edited(NamedTuple):
+    """A message body as an operator has edited it, with the diff against the stored body."""
+
     body: bytes | None
-    """None if the hidden values cannot be put back."""
+    """The bytes to store. None if the new body is empty, or its redacted values cannot be restored."""
     diff: list[str]
     problem: str | None
     """Why the consumer could not read the new body."""
 
 
 def edited(console: Console, consumer: str, record: Record, typed: str) -> Edited:
-    """Returns the body to store for what was typed. Hidden values are put back, and a change of layout is no change."""
+    """Converts the text that an operator typed into the message body to store. Redacted values are restored, and a change of
+    JSON layout alone leaves the body unchanged."""
     redactor = console.app.redactor
     old = record.value or b""
     typed = typed.removeprefix("\ufeff")

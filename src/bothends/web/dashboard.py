@@ -1,4 +1,5 @@
-"""Answers requests: checks who asks, reads the input, lets a thread do the work, and returns a page, JSON or an error."""
+"""Handles the dashboard's requests: authenticates the user, reads the input, runs the work in a thread, and returns a page,
+JSON or an error."""
 
 from __future__ import annotations
 
@@ -40,17 +41,18 @@ _HEADERS = {
     "cross-origin-resource-policy": "same-origin",
     "cache-control": "no-store",
 }
-_SAID = "bothends-said"
-"""The cookie that carries the result of an act to the next page. A link could not put false words there."""
+_MESSAGE_COOKIE = "bothends-said"
+"""The cookie that carries an action's result message to the next page. Unlike a query parameter, it cannot be forged by a
+link."""
 _CSRF = "csrfmiddlewaretoken"
-"""The field in which Django, as the host, looks for its token."""
+"""The form field in which Django looks for its CSRF token, when Django hosts the dashboard."""
 _CODES: dict[type, int] = {NotThere: 404, Refused: 409, TooLarge: 409, TooSlow: 503, MissingExtra: 501}
 _PAGES = {route.path: route for route in ROUTES if route.template}
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
 class Dashboard:
-    """The ASGI application."""
+    """The ASGI application that serves the dashboard's pages and its JSON API."""
 
     def __init__(self, backend: Backend, access: Access) -> None:
         self.backend = backend
@@ -68,7 +70,8 @@ class Dashboard:
         )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        await self.router({**scope, "path_params": {}}, receive, send)  # those of the host's own path are no input
+        # the host application's path parameters must not become input
+        await self.router({**scope, "path_params": {}}, receive, send)
 
     async def _guarded(self, endpoint: Endpoint, request: Request) -> Response:
         try:
@@ -84,7 +87,7 @@ class Dashboard:
             user = await self.access.user(request)
         except HTTPException:
             raise
-        except Exception as error:  # its text is not for a stranger
+        except Exception as error:  # do not show its text to an unauthenticated user
             raise RuntimeError("the function given as login= has failed") from error
         if user is None:
             raise HTTPException(401, "you are not signed in; send a token: `Authorization: Bearer TOKEN`")
@@ -117,15 +120,17 @@ class Dashboard:
             if data.page is None:
                 form = _PAGES[route.path]
                 return self._page(request, visit, form, asked, form.work(visit, asked) | {"preview": data})
-            return _redirect(request, back if back in _PAGES else data.page, _SAID, quote(data.said[:250], safe=""), 60)
+            return _redirect(
+                request, back if back in _PAGES else data.page, _MESSAGE_COOKIE, quote(data.said[:250], safe=""), 60
+            )
 
         return await self.backend.run(work)
 
     def _page(self, request: Request, visit: Visit, route: Route, asked: inputs.Input, data: dict[str, Any]) -> Response:
-        said = "" if "hx-request" in request.headers else unquote(request.cookies.get(_SAID, ""))
-        response = self._html(request, route.template, 200, it=data, asked=asked, status=visit.status(), said=said)
-        if said:
-            response.delete_cookie(_SAID, _root(request) or "/")
+        message = "" if "hx-request" in request.headers else unquote(request.cookies.get(_MESSAGE_COOKIE, ""))
+        response = self._html(request, route.template, 200, it=data, asked=asked, status=visit.status(), said=message)
+        if message:
+            response.delete_cookie(_MESSAGE_COOKIE, _root(request) or "/")
         return response
 
     def _html(self, request: Request, template: str, code: int, **values: Any) -> Response:
@@ -149,7 +154,7 @@ class Dashboard:
         return Response(text.encode(errors="backslashreplace"), code, media_type="text/html")
 
     def _error(self, request: Request, error: Exception) -> Response:
-        code, text = _explained(error)
+        code, text = _status_and_message(error)
         what, fix = what_and_fix(hint(text))
         more = {"command": error.command} if isinstance(error, TooLarge) else {}
         if _path(request).startswith(("/api/", "/metrics")):
@@ -192,7 +197,7 @@ class Dashboard:
 
     async def _unknown(self, request: Request) -> Response:
         await self._user(request)
-        if allowed := [one.method for one in ROUTES if routing.compile_path(one.path)[0].match(_path(request))]:
+        if allowed := [route.method for route in ROUTES if routing.compile_path(route.path)[0].match(_path(request))]:
             raise HTTPException(405, f"this address does not take {request.method}; use {allowed[0]}", {"allow": allowed[0]})
         raise HTTPException(404, "there is no such page; check the address")
 
@@ -216,8 +221,9 @@ def _check_origin(request: Request, *, api: bool) -> None:
         )
 
 
-def _explained(error: Exception) -> tuple[int, str]:
-    """Returns the status and the text for an error. The text of an unexpected one is only logged: it may have secrets."""
+def _status_and_message(error: Exception) -> tuple[int, str]:
+    """Returns the HTTP status and the message for an error. The text of an unexpected error is only logged, since it may
+    contain secrets."""
     if isinstance(error, HTTPException):
         return error.status_code, str(error.detail)
     if isinstance(error, ClientDisconnect):

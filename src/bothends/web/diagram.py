@@ -1,4 +1,5 @@
-"""Places a saga's phases in one column, which fits a phone. Arrows that skip ahead pass on the right, and back on the left."""
+"""Lays out a saga's phases in one column, which fits a phone. Arrows that skip ahead pass on the right, and arrows that go back
+on the left."""
 
 from __future__ import annotations
 
@@ -26,10 +27,10 @@ class Diagram(NamedTuple):
 def diagram(phases: Sequence[Mapping[str, Any]], edges: Sequence[Mapping[str, Any]]) -> Diagram:
     """Returns a box for each phase and an SVG path for each edge, 360 wide. The start is a dot above the first box."""
     boxes = [Box(2, 12, [])]
-    for one in phases:
-        lines = wrap(one["phase"], 26, max_lines=4, placeholder="…")
+    for phase in phases:
+        lines = wrap(phase["phase"], 26, max_lines=4, placeholder="…")
         boxes.append(Box(boxes[-1].top + boxes[-1].height + _GAP, 29 + _LINE * len(lines), lines))
-    places = {None: 0} | {one["phase"]: place for place, one in enumerate(phases, 1)}
+    places = {None: 0} | {phase["phase"]: place for place, phase in enumerate(phases, 1)}
     arrows = [_arrow(boxes, places[edge["source"]], places[edge["target"]]) for edge in edges]
     return Diagram(boxes[-1].top + boxes[-1].height + 2, boxes[1:], arrows)
 

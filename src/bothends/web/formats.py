@@ -1,7 +1,7 @@
-"""Turns values into what people read: pages, numbers, times, curves, tracebacks and CSV.
+"""Formats values for the dashboard: pages, numbers, times, sparklines, tracebacks and CSV.
 
-Bodies, keys and errors come from strangers. The functions here return plain text or parts of it, never markup, so the
-templates escape all of it.
+Bodies, keys and errors are untrusted. The functions here return plain text or parts of it, never markup, so the templates
+escape all of it.
 """
 
 from __future__ import annotations
@@ -59,16 +59,18 @@ class File(NamedTuple):
 @cache
 def static_files() -> dict[str, File]:
     return {
-        path.name: File(content := path.read_bytes(), kind, zlib.crc32(content))
+        path.name: File(content := path.read_bytes(), media_type, zlib.crc32(content))
         for path in (files("bothends.web") / "static").iterdir()
-        if (kind := _TYPES.get(path.name.rpartition(".")[2]))
+        if (media_type := _TYPES.get(path.name.rpartition(".")[2]))
     }
 
 
 def render(template: str, root: str, values: Mapping[str, Any]) -> str:
     def url(path: str, **query: object) -> str:
-        given = urlencode({name: value for name, value in query.items() if value is not None}, doseq=True, errors="replace")
-        return f"{root}{path}{'?' if given else ''}{given}"
+        query_string = urlencode(
+            {name: value for name, value in query.items() if value is not None}, doseq=True, errors="replace"
+        )
+        return f"{root}{path}{'?' if query_string else ''}{query_string}"
 
     return (
         _templates()
@@ -84,14 +86,14 @@ def _source(name: str) -> str:
 
 
 def _visible(value: object) -> object:
-    """Spells out the characters that a browser would hide, or that reorder a line. The value of a form must stay as it is:
-    ``|e`` makes it markup, which passes."""
+    """Escapes the characters of a string that a browser would hide, or that reorder a line. A form's value must stay unchanged:
+    the ``|e`` filter makes it Markup, which is returned as it is."""
     return inert(value.replace("\r\n", "\n")) if type(value) is str else value
 
 
 @cache
 def _templates() -> jinja2.Environment:
-    found = jinja2.Environment(
+    environment = jinja2.Environment(
         loader=jinja2.FunctionLoader(_source),
         autoescape=True,
         finalize=_visible,
@@ -100,7 +102,7 @@ def _templates() -> jinja2.Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
-    found.filters.update(
+    environment.filters.update(
         number=number,
         amount=amount,
         duration=duration,
@@ -116,9 +118,9 @@ def _templates() -> jinja2.Environment:
         by_hour=by_hour,
         runs=runs,
     )
-    found.tests["behind"] = behind
-    found.globals.update(timedelta=timedelta, declared=DECLARED)
-    return found
+    environment.tests["behind"] = behind
+    environment.globals.update(timedelta=timedelta, declared=DECLARED)
+    return environment
 
 
 def number(value: float | None) -> str:
@@ -141,7 +143,7 @@ def duration(seconds: float | None) -> str:
 
 
 def _time(text: str | None) -> datetime | None:
-    """Returns None if the value is not a time: a sender can put any text into an event's time."""
+    """Parses an ISO 8601 time into UTC. Returns None for invalid text, since a sender can put any text into an event's time."""
     try:
         return datetime.fromisoformat(text or "").astimezone(UTC)
     except (ValueError, OverflowError):
@@ -154,13 +156,15 @@ def age_s(text: str | None) -> float | None:
 
 def moment(text: str | None, *, up: bool = False) -> str:
     """Formats a time, rounded down or ``up`` to the second."""
-    return "" if (at := _time(text)) is None else f"{at + timedelta(microseconds=999_999 * up):%Y-%m-%d %H:%M:%S} UTC"
+    rounding = timedelta(microseconds=999_999 if up else 0)
+    return "" if (at := _time(text)) is None else f"{at + rounding:%Y-%m-%d %H:%M:%S} UTC"
 
 
 def sentence(text: str) -> list[str]:
-    """Splits a text of the command line at its backticks: every second part is code. Many seconds become hours."""
-    parts = code_apart(re.sub(r"^[a-z]+ ", lambda found: found[0].capitalize(), hint(text)))
-    parts[::2] = [re.sub(r"\b(\d{3,12}) s\b", lambda found: duration(int(found[1])), part) for part in parts[::2]]
+    """Prepares a command-line message for a page: capitalises it, and splits it at its backticks, so that every second part is
+    code. Large numbers of seconds are converted to minutes, hours or days."""
+    parts = code_apart(re.sub(r"^[a-z]+ ", lambda match: match[0].capitalize(), hint(text)))
+    parts[::2] = [re.sub(r"\b(\d{3,12}) s\b", lambda match: duration(int(match[1])), part) for part in parts[::2]]
     return parts
 
 
@@ -174,12 +178,13 @@ def frames(traceback: str) -> list[dict[str, str]]:
 
 
 def json_parts(text: str) -> list[tuple[str | None, str]]:
-    """Splits valid JSON into (kind, text) for colours. A long text stays one part: browsers are slow with many."""
-    return [(found.lastgroup, found[0]) for found in _JSON.finditer(text)] if len(text) < 20_000 else [(None, text)]
+    """Splits valid JSON into (token kind, text) pairs for syntax highlighting. A long text stays one part, since browsers are
+    slow with many elements."""
+    return [(match.lastgroup, match[0]) for match in _JSON.finditer(text)] if len(text) < 20_000 else [(None, text)]
 
 
 def curve(points: Sequence[tuple[float, int]]) -> str:
-    """Returns the points of a line in a box of 100 by 30, for (age in seconds, value) with the oldest first."""
+    """Returns the SVG points of a sparkline in a box of 100 by 30, for (age in seconds, value) pairs with the oldest first."""
     length_s = points[0][0] or 1
     top = max(10, *(value for _, value in points))
     return " ".join(f"{100 - 100 * age / length_s:.1f},{29 - 26 * value / top:.1f}" for age, value in points)
@@ -199,7 +204,8 @@ def by_hour(hours: Sequence[Mapping[str, int]]) -> list[int]:
 
 
 def runs(audit: Sequence[Mapping[str, Any]]) -> list[list[Mapping[str, Any]]]:
-    """Groups audit rows of the same act on one dead letter after another, so that a job does not bury all other rows."""
+    """Groups consecutive audit rows that record the same action on different dead letters, so that a redrive job does not bury
+    all other rows."""
     return [
         list(rows)
         for _, rows in groupby(
@@ -217,8 +223,11 @@ def runs(audit: Sequence[Mapping[str, Any]]) -> list[list[Mapping[str, Any]]]:
 
 
 def as_csv(letters: Sequence[Mapping[str, Any]]) -> bytes:
-    """Writes dead letters for a spreadsheet. What it could run as a formula gets an apostrophe in front, also after a
-    semicolon, a tab or a line break: some spreadsheets begin a cell there. What a terminal would act on is spelt out."""
+    """Returns dead letters as CSV for a spreadsheet, with terminal control characters escaped.
+
+    Text that a spreadsheet could run as a formula gets an apostrophe in front. That also applies after a semicolon, a tab or a
+    line break, since some spreadsheets begin a cell there.
+    """
     out = io.StringIO()
     cells = (["" if row[name] is None else inert(str(row[name])) for name in _CSV] for row in letters)
     csv.writer(out, quoting=csv.QUOTE_ALL).writerows(

@@ -1,7 +1,7 @@
-"""Answers a request for a synchronous host, such as Django, that has identified the user itself.
+"""Serves the dashboard inside a synchronous web framework, such as Django, that has already authenticated the user.
 
-All happens on the caller's thread, without an event loop, and no connection outlives the request. So it does not matter
-whether the host forks, uses greenlets, or drops its test database.
+Everything happens on the caller's thread, without an event loop, and no connection outlives the request. So it does not matter
+whether the framework forks, uses greenlets, or drops its test database.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ T = TypeVar("T")
 
 
 class Hosted:
+    """Serves dashboard requests for a synchronous web framework, without an event loop."""
+
     def __init__(self, load: Callable[[], App]) -> None:
         self._dashboard = Dashboard(_Inline(load), _Identified({}))
 
@@ -44,7 +46,8 @@ class Hosted:
         headers: Iterable[tuple[str, str]],
         body: bytes,
     ) -> Answer:
-        """Returns the response for ``path`` below ``root``. Each form sends ``csrf_token`` back, for the host to check."""
+        """Returns the dashboard's response for ``path`` below ``root``. Each form sends ``csrf_token`` back, for the web
+        framework to check."""
         sent: list[Message] = []
 
         async def receive() -> Message:
@@ -68,26 +71,30 @@ class Hosted:
             try:
                 running.send(None)
             except StopIteration:
-                return Answer(sent[0]["status"], sent[0]["headers"], b"".join(one["body"] for one in sent[1:]))
+                return Answer(sent[0]["status"], sent[0]["headers"], b"".join(message["body"] for message in sent[1:]))
         raise RuntimeError("the dashboard has waited for an event loop, and has none here; please report this")
 
 
 class _Identified(Access):
+    """Accepts the user whom the surrounding web framework has authenticated."""
+
     async def user(self, request: Request) -> User | None:
         user: User = request.scope["bothends.user"]
         return user
 
 
 class _Inline(Backend):
+    """Runs the dashboard's database work on the caller's thread, with connections that are closed after each request."""
+
     def __init__(self, load: Callable[[], App]) -> None:
         super().__init__(load)
         self._turn = threading.Semaphore(THREADS)
 
     async def run(self, work: Callable[[Console], T]) -> T:
-        if not self._room.acquire(blocking=False):
+        if not self._capacity.acquire(blocking=False):
             raise HTTPException(503, BUSY)
         try:
             with self._turn, closing(Console(self._app(), limit_s=QUERY_S)) as console:
                 return work(console)
         finally:
-            self._room.release()
+            self._capacity.release()

@@ -1,4 +1,5 @@
-"""Declares what pages and acts take, with a limit on each value. Forms, the JSON API and OpenAPI all follow from it."""
+"""Declares the parameters of the dashboard's pages and actions, with a limit on each value. Forms, the JSON API and OpenAPI are
+all derived from these types."""
 
 from __future__ import annotations
 
@@ -191,7 +192,7 @@ class ResendAct(Resend, kw_only=True):
 
 
 async def values_of(request: Request, *, api: bool) -> dict[str, Any]:
-    """Reads the query of a GET, the JSON of the API, or a form."""
+    """Returns a request's parameters: the query string of a GET, the JSON body of an API call, or the fields of a form."""
     if request.method != "POST":
         return _form(request.scope["query_string"])
     wanted = "application/json" if api else "application/x-www-form-urlencoded"
@@ -223,7 +224,7 @@ def _form(text: bytes) -> dict[str, Any]:
         elif name.startswith("effect."):
             result = fields.get(name.replace("effect", "result", 1), "") if value.endswith("=done:") else ""
             values.setdefault("effects", []).append(value + result)
-        elif (value or name in ("body", "key")) and not name.startswith("result."):  # an empty field is not given
+        elif (value or name in ("body", "key")) and not name.startswith("result."):  # an empty field counts as absent
             values[name] = value.replace("\r\n", "\n")
     return values
 

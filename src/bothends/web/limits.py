@@ -1,4 +1,4 @@
-"""Shows the limits in the dashboard and its API, and lets operators change them."""
+"""Shows rate and concurrency limits in the dashboard and its API, and lets operators change them."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ class NewLimit(LimitAct):
 
 def limits(visit: Visit, _: inputs.Input) -> Limits:
     """The limits with the numbers that are in force, and who waits for them."""
-    found = [row for database in visit.databases() for row in operations.list_limits(visit.console, database)]
-    return {"limits": found, "away": visit.away()}
+    rows = [row for database in visit.databases() for row in operations.list_limits(visit.console, database)]
+    return {"limits": rows, "away": visit.away()}
 
 
 def set_limit(visit: Visit, asked: NewLimit) -> Done:

@@ -1,4 +1,5 @@
-"""Plans and carries out a resend that fits into one request. For a larger one it gives the command that does the same."""
+"""Plans and carries out a resend of kept events that is small enough for one HTTP request. For a larger resend it gives the
+equivalent command."""
 
 from __future__ import annotations
 
@@ -32,15 +33,17 @@ __all__ = ["TooLarge", "plan", "repair", "send"]
 
 T = TypeVar("T")
 SEARCHED_MAX, SENT_MAX = 50_000, 10_000
-"""Most kept events that one request reads, and most events and manifests that it sends."""
+"""Largest number of kept events that one request searches, and of events and manifests that it sends."""
 SENDING_S, CUT_OFF_S = 10.0, 20.0
-"""Seconds that the rate may need, and after which a request stops sending. Servers and proxies often end one after 30."""
+"""The longest time that a resend may need at its rate, and the time after which a request stops sending. Servers and proxies
+often end a request after 30 seconds."""
 _COMMAND = "bothends outbox resend"
 _FIELDS = {"--topic": "topic", "--manifests": "manifests", "--id": "event_ids", "--for": "consumers"}
 
 
 class TooLarge(Refused):
-    """The resend does not fit into a request. ``command`` has users' text, so it is no part of the message."""
+    """Raised if a resend is too large for one HTTP request. ``command`` is the equivalent command line. It contains user input,
+    so it is not part of the error message."""
 
     def __init__(self, why: str, command: str) -> None:
         super().__init__(f"{why}; run this command instead")
@@ -49,17 +52,21 @@ class TooLarge(Refused):
 
 
 class _Seen(NamedTuple):
-    """The moment of a dry run: the latest audit row, and the database's Unix time in milliseconds."""
+    """The moment of a resend's dry run: the id of the latest audit row, and the database's Unix time in milliseconds."""
 
     audit: int
     at_ms: int
 
 
 def repair(app: App, source: str, command: str) -> dict[str, Any]:
-    """Returns a command that ``health`` prints, and as ``resend`` the same choice for the dashboard. That is None unless
-    exactly one outbox of this application has the source."""
+    """Returns a resend command that ``health`` suggests, and under ``resend`` the same selection as fields of the dashboard's
+    form. ``resend`` is None unless exactly one outbox of this application has the source."""
     arguments = command.removeprefix(_COMMAND)
-    outboxes = {(app.settings[one.name].database_url, one.schema): one.name for one in app.services if one.source == source}
+    outboxes = {
+        (app.settings[service.name].database_url, service.schema): service.name
+        for service in app.services
+        if service.source == source
+    }
     fields: dict[str, Any] = {"service": next(iter(outboxes.values()), None), "event_ids": [], "consumers": []}
     words = shlex.split(arguments)
     for option, value in zip(words[::2], words[1::2], strict=True):
@@ -69,11 +76,12 @@ def repair(app: App, source: str, command: str) -> dict[str, Any]:
 
 
 def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
-    """Returns the report of a dry run. Above a limit it has the reason as ``refused``, and perhaps no numbers."""
+    """Returns the report of a resend's dry run. If the resend is too large for a request, ``refused`` has the reason, and the
+    counts may be missing."""
     options = _parse_options(asked)
     database = _database(visit, asked)
     seen = database.ask(_now(database.store.admin))
-    found: dict[str, Any] = {
+    report: dict[str, Any] = {
         "events": None,
         "topics": [],
         "for": options.to,
@@ -85,16 +93,16 @@ def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
     }
     try:
         with _select_events(visit, asked, options, seen) as selection:
-            found |= resend_request.report(visit.console, [selection], options)
-            _check_size(found, options, found["command"])
+            report |= resend_request.report(visit.console, [selection], options)
+            _check_size(report, options, report["command"])
     except TooLarge as error:
-        found["refused"] = error.why
-    return found
+        report["refused"] = error.why
+    return report
 
 
 def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
-    """Sends what the dry run ``asked.seen`` has shown, and returns its report. Returns None, and sends nothing, if the service
-    has had a resend since. Raises TooLarge above a limit."""
+    """Resends the events that the dry run ``asked.seen`` has shown, and returns the report. Returns None, and sends nothing, if
+    the service has had a resend since. Raises ResendTooLarge if the resend is too large for a request."""
     if not re.fullmatch(r"[0-9]{1,18}\.[0-9]{1,13}", asked.seen):
         raise ConfigError("seen is not that of a dry run; take it from `GET /api/resend`")
     options = _parse_options(asked)
@@ -140,7 +148,7 @@ def _database(visit: Visit, asked: inputs.Resend) -> Database:
 
 
 def _command(asked: inputs.Resend, options: ResendOptions) -> str:
-    given = [
+    option_values = [
         ("--service", asked.service),
         ("--topic", asked.topic),
         ("--since", asked.since),
@@ -151,15 +159,18 @@ def _command(asked: inputs.Resend, options: ResendOptions) -> str:
         *(("--for", name) for name in options.to or ()),
         ("--rate", None if asked.rate == RATE else f"{asked.rate:.15g}"),
     ]
-    words = [word for option, value in given if value is not None for word in (option, value)]
+    words = [word for option, value in option_values if value is not None for word in (option, value)]
     if not all(map(str.isprintable, words)):  # a terminal would act on them when the command is pasted
         raise ConfigError("a value has a control character; remove it, or choose the event by its key or time")
-    return f"{hint(_COMMAND)} {shlex.join(words + ['--all-consumers'] * (options.to is None))}"
+    if options.to is None:
+        words.append("--all-consumers")
+    return f"{hint(_COMMAND)} {shlex.join(words)}"
 
 
 @contextmanager
 def _select_events(visit: Visit, asked: inputs.Resend, options: ResendOptions, seen: _Seen) -> Iterator[ResendSelection]:
-    """Counts durations back from the dry run, and leaves out later events, so that it and the resend choose the same."""
+    """Yields the selection of kept events to resend. Durations count back from the dry run, and later events are left out, so
+    that the dry run and the resend select the same events."""
     database = _database(visit, asked)
     command = _command(asked, options)
     count = 0
@@ -192,7 +203,7 @@ def _select_events(visit: Visit, asked: inputs.Resend, options: ResendOptions, s
 
 
 def _check_size(report: dict[str, Any], options: ResendOptions, command: str) -> None:
-    count = report["events"] + sum(one["manifests"] for one in report["topics"])
+    count = report["events"] + sum(topic["manifests"] for topic in report["topics"])
     if count > SENT_MAX:
         raise TooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)
     if count / options.rate > SENDING_S:
@@ -203,7 +214,8 @@ def _check_size(report: dict[str, Any], options: ResendOptions, command: str) ->
 
 
 def _within(limit_s: float, database: Database, step: Callable[[int], None], work: Callable[[Callable[[int], None]], T]) -> T:
-    """Calls ``work``, which reports to ``step``. Raises TooSlow after ``limit_s``: at a step, or by cancelling a statement."""
+    """Calls ``work`` with a time limit, and passes its progress reports on to ``step``. After ``limit_s`` it raises TooSlow,
+    either at the next report or by cancelling the running SQL statement."""
     end = time.monotonic() + limit_s
 
     def timed(count: int) -> None:

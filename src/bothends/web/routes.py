@@ -1,4 +1,5 @@
-"""Lists every page and act once. The routes, the role that each needs, and the OpenAPI document follow from this table."""
+"""Lists every page and action of the dashboard. The routes, the role that each needs, and the OpenAPI document are derived from
+this table."""
 
 from __future__ import annotations
 
@@ -17,7 +18,8 @@ __all__ = ["ROUTES", "Route", "openapi"]
 
 
 class Route(NamedTuple):
-    """GET is for viewers and operators, POST for operators alone."""
+    """One endpoint of the dashboard: its path, view function and response format. Viewers and operators may use GET routes, and
+    only operators POST routes."""
 
     method: Literal["GET", "POST"]
     path: str
@@ -33,8 +35,8 @@ class Route(NamedTuple):
 
 @cache
 def _takes(work: Callable[..., Any]) -> type[inputs.Input]:
-    kind: type[inputs.Input] = list(get_type_hints(work).values())[1]
-    return kind
+    input_class: type[inputs.Input] = list(get_type_hints(work).values())[1]
+    return input_class
 
 
 def _view(path: str, work: Callable[[Visit, Any], Any], template: str, answer: Any) -> list[Route]:
@@ -141,13 +143,18 @@ def _operation(route: Route, answer: dict[str, Any]) -> dict[str, Any]:
     summary, _, description = (inspect.getdoc(route.work) or "").partition("\n\n")
     in_path = [name for name in takes["properties"] if f"{{{name}}}" in route.path]
     text = {"text/csv" if route.format == "csv" else "text/plain": {"schema": {"type": "string"}}}
-    found: dict[str, Any] = {
+    operation: dict[str, Any] = {
         "operationId": route.work.__name__,
         "summary": summary,
         "description": description,
         "parameters": [
-            {"name": name, "in": "path" if name in in_path else "query", "required": name in takes["required"], "schema": one}
-            for name, one in takes["properties"].items()
+            {
+                "name": name,
+                "in": "path" if name in in_path else "query",
+                "required": name in takes["required"],
+                "schema": schema,
+            }
+            for name, schema in takes["properties"].items()
             if route.method == "GET" or name in in_path
         ],
         "responses": {
@@ -156,7 +163,7 @@ def _operation(route: Route, answer: dict[str, Any]) -> dict[str, Any]:
         },
     }
     if route.method == "POST":
-        found["requestBody"] = {
+        operation["requestBody"] = {
             "required": True,
             "content": _json(
                 takes
@@ -166,7 +173,7 @@ def _operation(route: Route, answer: dict[str, Any]) -> dict[str, Any]:
                 }
             ),
         }
-    return found
+    return operation
 
 
 def _json(schema: dict[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Reads the pages about sagas, from what is stored. No handler of a saga runs."""
+"""Reads the data of the dashboard's saga pages from the database, without running any saga handler."""
 
 from __future__ import annotations
 
@@ -121,19 +121,20 @@ def sagas(visit: Visit, asked: SagasPage) -> Sagas:
 
     Edges come from the timelines of at most 100 open and 100 closed instances. `show=stuck` finds the latest 10,000.
     """
-    return {"sagas": [_overview(*one, asked) for one in _find(visit, asked.saga)], "away": visit.away()}
+    return {"sagas": [_overview(*saga, asked) for saga in _find(visit, asked.saga)], "away": visit.away()}
 
 
 def saga_instance(visit: Visit, asked: OneInstance) -> dict[str, Any]:
     """One instance of a saga, with its redacted state, its steps and its timeline."""
     key = parse(asked.key)
-    found = Instances(visit.console, asked.saga).details(key.decode(errors="surrogateescape"))
-    state = None if found["state"] is None else body_of(found["state"].encode())
-    return found | {"key": shown(key), "state": state, "timeline_full": len(found["timeline"]) >= TIMELINE_MAX}
+    details = Instances(visit.console, asked.saga).details(key.decode(errors="surrogateescape"))
+    state = None if details["state"] is None else body_of(details["state"].encode())
+    return details | {"key": shown(key), "state": state, "timeline_full": len(details["timeline"]) >= TIMELINE_MAX}
 
 
 def _find(visit: Visit, name: str | None) -> Iterator[tuple[Database, str, int]]:
-    """Yields each saga's database, name and number, which is 0 before its first run. One may have left the code."""
+    """Yields the database, name and consumer id of the named saga, or of all. The id is 0 before the saga's first run. Includes
+    sagas that the code no longer declares, if they have open instances."""
     console = visit.console
     if name is not None:
         service, full = console.consumer(name)
@@ -143,9 +144,9 @@ def _find(visit: Visit, name: str | None) -> Iterator[tuple[Database, str, int]]
         yield console.database(service), full, row.id if row else 0
         return
     for database in visit.databases():
-        for one, row in console.started(database).items():
-            if one.saga is not None:
-                yield database, console.app.full_name(one), row.id if row else 0
+        for consumer, row in console.started(database).items():
+            if consumer.saga is not None:
+                yield database, console.app.full_name(consumer), row.id if row else 0
         for gone, owner, declared in console.owned(database):
             if owner and not declared and database.ask(saga_rows.count_open(database.store.admin, gone.id)):
                 yield database, gone.name, gone.id
@@ -183,18 +184,20 @@ def _overview(database: Database, name: str, number: int, asked: SagasPage) -> S
 
 
 def _choose_phases(counts: Counter[str], paths: list[list[str]]) -> tuple[list[str], int]:
-    """Returns the fullest phases, in the order in which instances reach them, and the number of the others."""
+    """Returns the saga phases with the most instances, in the order in which instances reach them, and the number of phases
+    left out."""
     depths = Counter[str]()
     for path in paths:
-        for depth, phase in enumerate(dict.fromkeys(one for one in path if one != "unstarted")):
+        for depth, phase in enumerate(dict.fromkeys(name for name in path if name != "unstarted")):
             depths[phase] = max(depths[phase], depth)
-    names = sorted(set(counts).union(*paths), key=lambda one: (-counts[one], one))
-    chosen = sorted(names[:PHASES_MAX], key=lambda one: (_RANKS.get(one, 0), depths.get(one, TIMELINE_MAX), one))
+    names = sorted(set(counts).union(*paths), key=lambda name: (-counts[name], name))
+    chosen = sorted(names[:PHASES_MAX], key=lambda name: (_RANKS.get(name, 0), depths.get(name, TIMELINE_MAX), name))
     return chosen, len(names) - len(chosen)
 
 
 def _edges(phases: list[str], paths: list[list[str]]) -> list[SagaEdge]:
     seen: set[tuple[str | None, str]] = {(None, path[0]) for path in paths if path}
     for path in paths:
-        seen.update(pairwise(path[1:] if len(path) >= TIMELINE_MAX else path))  # a full one has a gap after its first entry
+        # A full timeline may have dropped entries after its first, so its first pair is not a real transition.
+        seen.update(pairwise(path[1:] if len(path) >= TIMELINE_MAX else path))
     return [{"source": a, "target": b} for a in (None, *phases) for b in phases if a != b and (a, b) in seen]

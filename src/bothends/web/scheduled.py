@@ -1,4 +1,4 @@
-"""Reads the pages about timers and delayed events, and carries out their two acts."""
+"""Reads the data of the dashboard's pages for timers and delayed events, and cancels or publishes such events on request."""
 
 from __future__ import annotations
 
@@ -36,7 +36,8 @@ def scheduled(visit: Visit, asked: inputs.ScheduledPage) -> dict[str, Any]:
 
 
 def scheduled_form(visit: Visit, asked: inputs.ScheduledPage) -> dict[str, Any]:
-    """Shows a wrong value beside the form, which keeps what was typed."""
+    """Returns the data of the page that searches scheduled events. An invalid value is reported beside the form, which keeps
+    what was typed."""
     try:
         return scheduled(visit, asked) | {"problem": None}
     except ConfigError as error:
@@ -45,10 +46,10 @@ def scheduled_form(visit: Visit, asked: inputs.ScheduledPage) -> dict[str, Any]:
 
 def scheduled_event(visit: Visit, asked: inputs.OneScheduled) -> dict[str, Any]:
     """One timer or delayed event, with its headers and body."""
-    if (found := _find(visit, asked)) is None:
+    if (event := _find(visit, asked)) is None:
         raise NotThere("this is not scheduled: it may have been published or cancelled; search for its id to see which")
-    [row] = admin_scheduled.described([found])
-    body, headers = admin_scheduled.content_of(found)
+    [row] = admin_scheduled.described([event])
+    body, headers = admin_scheduled.content_of(event)
     pairs = [[name, as_text(value) or shown(value) or ""] for name, value in headers]
     return {**row, "body": body_of(body), "headers": cut_headers(pairs)}
 
@@ -65,16 +66,17 @@ def run_scheduled(visit: Visit, asked: inputs.ScheduledAct) -> Done:
 
 def _find(visit: Visit, asked: inputs.OneScheduled) -> Found | None:
     database = visit.database(asked.service)
-    sources = [one for one in visit.console.sources(database) if asked.source in (None, one)]
+    sources = [source for source in visit.console.sources(database) if asked.source in (None, source)]
     return admin_scheduled.find({database: sources}, asked.event_id, asked.timer, asked.version)
 
 
 def _steer(visit: Visit, asked: inputs.ScheduledAct, act: Callable[[Database, Entry, Actor], steering.Outcome]) -> Done:
-    if (found := _find(visit, asked)) is None:
+    if (event := _find(visit, asked)) is None:
         outcome = steering.NOT_SCHEDULED
-    elif asked.version not in ("", admin_scheduled.version_of(found.entry)) or asked.event_id not in (None, found.entry.id):
+    elif asked.version not in ("", admin_scheduled.version_of(event.entry)) or asked.event_id not in (None, event.entry.id):
         outcome = steering.CHANGED
     else:
-        outcome = act(found.database, found.entry, visit.actor(asked.reason))
+        outcome = act(event.database, event.entry, visit.actor(asked.reason))
     name = f"Event {asked.event_id}" if asked.timer is None else f"Timer {asked.timer}"
-    return Done(f"{name[:_NAME_MAX]}{'…' * (len(name) > _NAME_MAX)} {outcome.said}.", "/scheduled", outcome.is_done)
+    shown_name = f"{name[:_NAME_MAX]}…" if len(name) > _NAME_MAX else name
+    return Done(f"{shown_name} {outcome.said}.", "/scheduled", outcome.is_done)

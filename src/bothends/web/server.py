@@ -30,7 +30,7 @@ _WATCH_S = 10.0
 
 
 def serve(app: App, host: str, port: int, ready: Callable[[str, str], None]) -> None:
-    """Serves until SIGINT or SIGTERM. Calls ``ready`` with the address, and with the link that signs in."""
+    """Serves the dashboard until SIGINT or SIGTERM. Calls ``ready`` with the dashboard's URL and the link that signs in."""
     tokens = tokens_of(app.settings[app.services[0].name].web_tokens)
     token = secrets.token_urlsafe(24)
     access = Access(tokens) if tokens else Access({token: User(os_user(), "operator")}, by_link=True)
@@ -79,7 +79,7 @@ async def _serve(server: uvicorn.Server, listener: socket.socket, backend: Backe
 
 
 async def _watch(backend: Backend) -> None:
-    """Reads the status also while no page is open, so that the first page has curves."""
+    """Reads the status periodically, even while no page is open, so that the first page can already show trends."""
     while True:
         try:
             await backend.run(backend.status)

@@ -1,4 +1,5 @@
-"""Reads what the pages show. The API returns the same dicts, and its documentation has these docstrings."""
+"""Reads the data that the dashboard's pages show. The API returns the same dicts, and its documentation is made from these
+docstrings."""
 
 from __future__ import annotations
 
@@ -50,15 +51,17 @@ def health(visit: Visit, _: inputs.Input) -> answers.Health:
 
 def causes(visit: Visit, asked: inputs.Listing) -> Data:
     """Open dead letters by cause, the largest first, and the latest redrive jobs."""
-    found = list[Data]()
+    rows = list[Data]()
     jobs = list[Data]()
-    for database, name in [visit.consumer(asked.consumer)] if asked.consumer else [(one, None) for one in visit.databases()]:
+    for database, name in (
+        [visit.consumer(asked.consumer)] if asked.consumer else [(reachable, None) for reachable in visit.databases()]
+    ):
         admin = database.store.admin
         prefixes = visit.console.prefixes(database)
-        found += _causes(visit, database, Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
+        rows += _causes(visit, database, Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
         jobs += [{"service": database.name, **row} for row in database.ask(redrive_jobs.jobs(admin, 10, prefixes))]
     return {
-        "causes": sorted(found, key=lambda row: -row["count"]),
+        "causes": sorted(rows, key=lambda row: -row["count"]),
         "away": visit.away(),
         "jobs": sorted(jobs, key=lambda row: row["at"], reverse=True),
     }
@@ -78,23 +81,23 @@ def _runbook(visit: Visit, consumer: str) -> str | None:
 
 def _cause(visit: Visit, asked: inputs.Cause) -> tuple[Database, str, Data | None]:
     database, name = visit.consumer(asked.consumer)
-    found = _causes(visit, database, Filter(consumer=name, fingerprint=asked.fingerprint), 100)
-    return database, name, next((row for row in found if row["fingerprint"] == asked.fingerprint), None)
+    rows = _causes(visit, database, Filter(consumer=name, fingerprint=asked.fingerprint), 100)
+    return database, name, next((row for row in rows if row["fingerprint"] == asked.fingerprint), None)
 
 
 def letters(visit: Visit, asked: inputs.CausePage) -> Data:
     """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
     database, name, cause = _cause(visit, asked)
     wanted = Filter(consumer=name, fingerprint=asked.fingerprint)
-    found = (
+    rows = (
         database.ask(dead_letters.letters(database.store.admin, wanted, limit=asked.limit + 1, after=asked.after))
         if cause
         else []
     )
     return {
         "cause": cause,
-        "dead_letters": [one.as_json() for one in found[: asked.limit]],
-        "next": found[-2].cursor if len(found) > asked.limit else None,
+        "dead_letters": [row.as_json() for row in rows[: asked.limit]],
+        "next": rows[-2].cursor if len(rows) > asked.limit else None,
     }
 
 
@@ -133,10 +136,10 @@ def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
 def job(visit: Visit, asked: inputs.Numbered) -> Data:
     """The progress of one redrive job."""
     database = visit.database(asked.service)
-    found = database.ask(redrive_jobs.job(database.store.admin, asked.id))
-    if not all(visit.owns(database, name) for name in found["consumers"]):
+    details = database.ask(redrive_jobs.job(database.store.admin, asked.id))
+    if not all(visit.owns(database, name) for name in details["consumers"]):
         raise NotThere("this redrive job belongs to another application; open the dashboard of that one")
-    return {"service": asked.service, **found}
+    return {"service": asked.service, **details}
 
 
 def letter(visit: Visit, asked: inputs.Numbered) -> Data:
@@ -144,25 +147,25 @@ def letter(visit: Visit, asked: inputs.Numbered) -> Data:
     database = visit.letters(asked.service, [asked.id])
     redactor = visit.console.app.redactor
     admin = database.store.admin
-    found = database.ask(dead_letters.show(admin, asked.id))
+    details = database.ask(dead_letters.show(admin, asked.id))
     body = database.ask(dead_letters.record_of(admin, asked.id))[1].value
     waiting = database.ask(dead_letters.letters(admin, Filter(ids=[asked.id], states=("open", "discarded"))))
     parts = database.ask(sorting(admin, visit.console.broker_of, waiting, _READ_MAX))
-    cause = Filter(consumer=found["consumer"], fingerprint=found["fingerprint"])
-    others = [one.id for one in database.ask(dead_letters.letters(admin, cause, limit=2)) if one.id != asked.id]
+    cause = Filter(consumer=details["consumer"], fingerprint=details["fingerprint"])
+    others = [other.id for other in database.ask(dead_letters.letters(admin, cause, limit=2)) if other.id != asked.id]
     notes: list[str] = []
-    return found | {
+    return details | {
         "next_of_cause": next(iter(others), None),
         "service": asked.service,
-        "runbook": _runbook(visit, found["consumer"]),
-        "version": letter_version(found),
+        "runbook": _runbook(visit, details["consumer"]),
+        "version": letter_version(details),
         "body": body_of(body and redactor.body(body)),
         "editable": editable(redactor, body),
-        "headers": cut_headers(found["headers"]),
+        "headers": cut_headers(details["headers"]),
         "overtaken": bool(parts.overtaken),
         "unsure": bool(parts.unsure),
         "expired": bool(database.ask(expired_requests(visit.console, admin, waiting))),
-        "life": _life(visit, found["message_id"], notes) if found["message_id"] else [],
+        "life": _life(visit, details["message_id"], notes) if details["message_id"] else [],
         "notes": notes,
     }
 
@@ -178,17 +181,17 @@ def cut_headers(headers: list[list[str]]) -> list[list[str]]:
 
 
 def _life(visit: Visit, event_id: str, notes: list[str]) -> list[Data]:
-    found: list[Data] = []
+    history: list[Data] = []
     for database in visit.databases():
         try:
             rows = database.ask(trace.trace(database.store.admin, event_id)) + traced(visit.console, database, event_id)
         except TooSlow:
             notes.append(f"the database of {database.name} was too slow; `bothends trace` waits longer")
             continue
-        found += [
+        history += [
             {"service": database.name, **row} for row in rows if "consumer" not in row or visit.owns(database, row["consumer"])
         ]
-    return trace.in_order(found + trace.caused_earlier(visit.databases(), event_id, found))
+    return trace.in_order(history + trace.caused_earlier(visit.databases(), event_id, history))
 
 
 def message(visit: Visit, asked: inputs.Search) -> Data:
@@ -205,13 +208,13 @@ def message(visit: Visit, asked: inputs.Search) -> Data:
     )
     if len(events) > _EVENTS_MAX:
         notes.append(f"these are the latest {_EVENTS_MAX} of at least {len(events)} events")
-    sources = {one.source for one in visit.console.app.services}
+    sources = {service.source for service in visit.console.app.services}
     stored = next(
         (
-            found
+            content
             for row in life
             if "consumer" in row or row["source"] in sources
-            if (found := _stored(visit, row, text)) is not None
+            if (content := _stored(visit, row, text)) is not None
         ),
         None,
     )
@@ -219,7 +222,7 @@ def message(visit: Visit, asked: inputs.Search) -> Data:
         "life": life,
         "body": stored and body_of(stored["body"]),
         "headers": cut_headers(stored["headers"]) if stored else [],
-        "events": [one._asdict() for one in events[-_EVENTS_MAX:]],
+        "events": [event._asdict() for event in events[-_EVENTS_MAX:]],
         "notes": notes,
     }
 
@@ -231,19 +234,19 @@ def _stored(visit: Visit, row: Data, event_id: str) -> Data | None:
 
 def running(visit: Visit, asked: inputs.Listing) -> answers.Running:
     """The handlers, tasks and jobs that run now, the longest running first. `count` is their number without `limit`."""
-    places = [visit.consumer(asked.consumer)] if asked.consumer else [(one, None) for one in visit.databases()]
-    found = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
-    return {"runs": found[: asked.limit], "count": len(found), "away": visit.away()}
+    places = [visit.consumer(asked.consumer)] if asked.consumer else [(database, None) for database in visit.databases()]
+    rows = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
+    return {"runs": rows[: asked.limit], "count": len(rows), "away": visit.away()}
 
 
 def keys(visit: Visit, asked: inputs.Listing) -> Data:
     """The keys that wait at consumers, the longest waiting first."""
-    found: list[Data] = []
+    rows: list[Data] = []
     waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"] or row["waiting"]]
     for database, name in map(visit.consumer, [asked.consumer] if asked.consumer else waiting):
-        found += database.ask_list(admin_keys.keys(database.store.admin, name, limit=asked.limit))
+        rows += database.ask_list(admin_keys.keys(database.store.admin, name, limit=asked.limit))
     return {
-        "keys": sorted(found, key=lambda row: (row["state"] == "waiting", -row["age_s"]))[: asked.limit],
+        "keys": sorted(rows, key=lambda row: (row["state"] == "waiting", -row["age_s"]))[: asked.limit],
         "away": visit.away(),
     }
 
@@ -252,9 +255,9 @@ def key(visit: Visit, asked: inputs.OneKey) -> Data:
     """One key: the dead letter that holds it, and the first 100 messages that wait."""
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
-    found = database.ask(admin_keys.show(admin, name, parse(asked.key), topic=asked.topic))
-    holding = database.ask(dead_letters.letters(admin, Filter(ids=found["dead_letters"]))) if found["dead_letters"] else []
-    return found | {"service": database.name, "version": key_version(found), "held_by": [one.as_json() for one in holding]}
+    details = database.ask(admin_keys.show(admin, name, parse(asked.key), topic=asked.topic))
+    holding = database.ask(dead_letters.letters(admin, Filter(ids=details["dead_letters"]))) if details["dead_letters"] else []
+    return details | {"service": database.name, "version": key_version(details), "held_by": [row.as_json() for row in holding]}
 
 
 def key_body(visit: Visit, asked: inputs.OneKey) -> Data:
@@ -265,14 +268,20 @@ def key_body(visit: Visit, asked: inputs.OneKey) -> Data:
 
 
 def key_version(key: Data) -> str:
-    """Names the message that the key waits for. A second press of Skip must not give up the next one."""
-    return next((f"d{id_}" for id_ in key["dead_letters"]), "") or next((f"p{one['position']}" for one in key["waiting"]), "-")
+    """Returns a token that identifies the message that blocks a key. Actions compare it, so that a second press of Skip does
+    not give up the next message."""
+    return next((f"d{id_}" for id_ in key["dead_letters"]), "") or next((f"p{row['position']}" for row in key["waiting"]), "-")
 
 
 def consumers(visit: Visit, _: inputs.Input) -> answers.Consumers:
     """The consumers with their numbers. `loops` use the inbox without a worker."""
-    found = visit.status()
-    return {"consumers": found["consumers"], "loops": found["loops"], "abandoned": found["abandoned"], "away": visit.away()}
+    numbers = visit.status()
+    return {
+        "consumers": numbers["consumers"],
+        "loops": numbers["loops"],
+        "abandoned": numbers["abandoned"],
+        "away": visit.away(),
+    }
 
 
 def consumer(visit: Visit, asked: inputs.OneConsumer) -> Data:
@@ -283,7 +292,7 @@ def consumer(visit: Visit, asked: inputs.OneConsumer) -> Data:
         raise NotThere(f"no worker has run {name}; start one with `bothends work`")
     broker = None if row["lag"] is None else visit.console.broker_or_none(service)
     positions = not row["topics"] or visit.console.has_positions(service)
-    lags = None if broker is None or not positions else [one.as_json() for one in broker.lag(row["group"], row["topics"])]
+    lags = None if broker is None or not positions else [lag.as_json() for lag in broker.lag(row["group"], row["topics"])]
     database = visit.console.database(service)
     return {
         **row,
@@ -327,8 +336,8 @@ def _missing_at(visit: Visit, row: ConsumerStatus, limit: int) -> Data:
         database, name = visit.consumer(row["consumer"])
         events = database.ask(missing_events.events(database.store.admin, name, limit))
     verified = [
-        {**one, "fix": one["repair"] and resend.repair(visit.console.app, one["source"], one["repair"])}
-        for one in row["verified"]
+        {**source, "fix": source["repair"] and resend.repair(visit.console.app, source["source"], source["repair"])}
+        for source in row["verified"]
     ]
     return {
         "consumer": row["consumer"],
@@ -340,17 +349,20 @@ def _missing_at(visit: Visit, row: ConsumerStatus, limit: int) -> Data:
         "events": events,
         "verified": verified,
         "version": missing_version(row["verified"]),
-        "findings": [{"what": one.what, "fix": one.fix, "kind": one.kind} for one in missing_events.problems(row)],
+        "findings": [
+            {"what": problem.what, "fix": problem.fix, "kind": problem.kind} for problem in missing_events.problems(row)
+        ],
     }
 
 
 def missing_version(verified: Sequence[Comparison]) -> str:
-    """Names what a consumer misses. A dismissal must not give up what was found after the page was read."""
-    return f"{zlib.crc32(repr([(one['missing'], one['manifests_missing'], one['repair']) for one in verified]).encode()):08x}"
+    """Returns a checksum of what a consumer is missing. A dismissal compares it, so that it does not give up events that were
+    found missing after the page was read."""
+    return f"{zlib.crc32(repr([(row['missing'], row['manifests_missing'], row['repair']) for row in verified]).encode()):08x}"
 
 
 def _keeping(visit: Visit) -> list[str]:
-    return [one.name for one in visit.console.app.services if one.outbox_keep is not None]
+    return [service.name for service in visit.console.app.services if service.outbox_keep is not None]
 
 
 def resend_plan(visit: Visit, asked: inputs.Resend) -> Data:
@@ -362,27 +374,29 @@ def resend_plan(visit: Visit, asked: inputs.Resend) -> Data:
 
 
 def resend_form(visit: Visit, asked: inputs.ResendForm) -> Data:
-    """Shows a wrong value beside the form, which keeps what was typed."""
-    found: Data = {"services": [one.name for one in visit.console.app.services], "keeping": _keeping(visit)}
+    """Returns the data of the resend page, with the dry run's report if one is requested. An invalid value is reported beside
+    the form, which keeps what was typed."""
+    data: Data = {"services": [service.name for service in visit.console.app.services], "keeping": _keeping(visit)}
     try:
         chosen = asked.dry_run or asked.consumers or asked.all_consumers
-        return found | {"plan": resend.plan(visit, asked) if chosen else None, "problem": None}
+        return data | {"plan": resend.plan(visit, asked) if chosen else None, "problem": None}
     except (ConfigError, NotThere) as error:
-        return found | {"plan": None, "problem": hint(str(error))}
+        return data | {"plan": None, "problem": hint(str(error))}
 
 
 def audit(visit: Visit, asked: inputs.AuditPage) -> Data:
     """Who has changed what and why, the latest first. `next` has the value of `before` for each service with more."""
-    found = list[Data]()
+    entries = list[Data]()
     more = dict[str, int]()
     for database in [visit.database(asked.service)] if asked.service else visit.databases():
         rows = database.ask(audit_rows(database.store.admin, asked.limit + 1, before=asked.before))
-        found += [{"service": database.name, **row} for row in rows[: asked.limit]]
-        more |= {database.name: rows[-2]["id"]} if len(rows) > asked.limit else {}
-    for row in found:
-        with suppress(ValueError):  # a long one was cut when it was written, and stays text
+        entries += [{"service": database.name, **row} for row in rows[: asked.limit]]
+        if len(rows) > asked.limit:
+            more[database.name] = rows[-2]["id"]
+    for row in entries:
+        with suppress(ValueError):  # long details were truncated when written, and stay text
             row["detail"] = json.loads(row["detail"])
-    return {"audit": sorted(found, key=lambda row: row["at"], reverse=True), "next": more, "away": visit.away()}
+    return {"audit": sorted(entries, key=lambda row: row["at"], reverse=True), "next": more, "away": visit.away()}
 
 
 def settings(visit: Visit, _: inputs.Input) -> Data:

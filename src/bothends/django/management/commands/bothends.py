@@ -26,14 +26,15 @@ class Command(BaseCommand):
         return {"tags": self.requires_system_checks, "databases": list(connections)}
 
     def run_from_argv(self, argv: list[str]) -> None:
-        """Leaves all arguments to bothends, ``--help`` too, except for those that Django has read already."""
+        """Passes all command-line arguments on to bothends, including ``--help``, except for those that Django has already
+        read."""
         arguments = []
-        given = iter(argv[2:])
-        for one in given:
-            if one in ("--settings", "--pythonpath"):
-                next(given, None)
-            elif not one.startswith(("--settings=", "--pythonpath=")):
-                arguments.append(one)
+        remaining = iter(argv[2:])
+        for argument in remaining:
+            if argument in ("--settings", "--pythonpath"):
+                next(remaining, None)
+            elif not argument.startswith(("--settings=", "--pythonpath=")):
+                arguments.append(argument)
         try:
             self.check(**self.get_check_kwargs({}))
         except CommandError as error:
@@ -45,7 +46,7 @@ class Command(BaseCommand):
         cli.main(arguments)
 
     def handle(self, *_: Any, arguments: list[str], **options: Any) -> None:
-        """Serves ``call_command``. The command writes to the process's own output."""
+        """Runs a bothends command for ``call_command``. The command writes to the process's own stdout and stderr."""
         app = ["--app", "bothends.django.app"] if _takes_app(arguments) else []
         if status := cli.run([*arguments, *app]):
             raise CommandError(f"bothends {' '.join(arguments[:2])} has ended with status {status}", returncode=status)

@@ -12,13 +12,14 @@ from bothends.django.table_resets import empty
 
 class Command(flush.Command):
     def handle(self, **options: Any) -> None:
-        """Deletes the rows of bothends in the transaction that empties the models' tables, so only if that is confirmed."""
+        """Runs Django's ``flush``, and deletes the rows of bothends in the same transaction. So they are only deleted if the
+        user confirms the flush."""
         connection = connections[options["database"]]
-        plain = connection.ops.execute_sql_flush
+        original_flush = connection.ops.execute_sql_flush
 
         def execute(statements: list[str]) -> None:
             with transaction.atomic(connection.alias):
-                plain(statements)
+                original_flush(statements)
                 empty(connection)
 
         vars(connection.ops)["execute_sql_flush"] = execute
