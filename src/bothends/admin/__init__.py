@@ -1,1 +1,1 @@
-"""Carries out every command of an operator. The command line only asks and shows."""
+"""Implements the operator commands. The command line only parses arguments and displays the results."""

@@ -1,7 +1,7 @@
-"""Tells people when a problem begins and when it ends: in the log, as a gauge, and by webhook.
+"""Reports when a problem begins and when it ends: in the log, as a gauge, and by webhook.
 
-The process that watches sends the webhooks itself, and keeps its state in memory: an alert must arrive when the database or the
-relay is the problem. So after a restart it repeats the alerts that still apply, under the same ids.
+The monitoring process sends the webhooks itself and keeps its state in memory, because an alert must arrive even when the
+database or the relay is the problem. After a restart it therefore repeats the alerts that still apply, under the same ids.
 """
 
 from __future__ import annotations
@@ -29,11 +29,13 @@ LOOK_S = 10.0
 _BACKLOG_S = 10.0
 """An outbox counts as behind only if its oldest event has waited longer than this many seconds."""
 _PLAIN = str.maketrans("<>@", "‹›＠")
-"""Keeps the text of an error from becoming a mention or a disguised link in a chat."""
+"""Replaces the characters with which an error's text could become a mention or a disguised link in a chat."""
 _log = logs.get("alerts")
 
 
 class _Alert(NamedTuple):
+    """A health finding, with the delay after which it fires as an alert."""
+
     finding: HealthFinding
     after_s: float
     """Seconds that the problem must last before the alert fires."""
@@ -45,9 +47,9 @@ class _Alert(NamedTuple):
 
 
 class Alerts:
-    """The alerts of an application. One thread calls ``look`` and ``send``; any thread may call ``gauges``.
+    """Fires and resolves the alerts of an application. One thread calls ``look`` and ``send``; any thread may call ``gauges``.
 
-    Raises ConfigError for an ``alert_webhook_url`` that cannot work.
+    Raises ConfigError for an invalid ``alert_webhook_url``.
     """
 
     def __init__(
@@ -56,30 +58,33 @@ class Alerts:
         self._app = app
         self._hooks = hooks
         self._clock = clock
-        self._services = [app.settings[one.name] for one in app.chosen(service)]
-        self._webhooks = {url: Webhook(url) for one in self._services if (url := one.alert_webhook_url)}
+        self._services = [app.settings[chosen.name] for chosen in app.chosen(service)]
+        self._webhooks = {url: Webhook(url) for settings in self._services if (url := settings.alert_webhook_url)}
         self._began: dict[str, float] = {}
         self._firing: dict[str, tuple[_Alert, float]] = {}
         """Each alert that is firing, and when its problem was last seen."""
 
     def look(self, numbers: AppStatus) -> None:
-        """Finds the alerts that begin or end with these numbers of ``status.read``. Logs them, and queues them for ``send``."""
+        """Determines which alerts fire or resolve, given a new result of ``status.read``. Logs them, and queues them for
+        ``send``."""
         now = self._clock()
         firing = dict(self._firing)
-        found = {alert.id: alert for alert in self._found(numbers)}
-        self._began = {id_: self._began.get(id_, now) for id_ in found}
-        for id_, alert in found.items():
+        current = {alert.id: alert for alert in self._current_alerts(numbers)}
+        self._began = {id_: self._began.get(id_, now) for id_ in current}
+        for id_, alert in current.items():
             lasts_s = now - self._began[id_]
             if id_ in firing or lasts_s >= alert.after_s:
                 if id_ not in firing:
                     self._tell(alert, "firing", alert.finding.since_s or lasts_s)
                 firing[id_] = (alert, now)
-        read = {f"outbox {one['name']}" for one in numbers["outboxes"] if "error" not in one}
-        read |= {one["consumer"] for one in numbers["consumers"] if one["lag"] is not None or "uncounted" in one}
+        read = {f"outbox {outbox['name']}" for outbox in numbers["outboxes"] if "error" not in outbox}
+        read |= {
+            consumer["consumer"] for consumer in numbers["consumers"] if consumer["lag"] is not None or "uncounted" in consumer
+        }
         for id_, (alert, true_at) in list(firing.items()):
             where = alert.finding.where
             unknown = numbers["problems"] and where not in read and alert.finding.kind not in ("unreachable", "tables")
-            if id_ not in found and not unknown and now - true_at >= self._settings(where).alert_after_s:
+            if id_ not in current and not unknown and now - true_at >= self._settings(where).alert_after_s:
                 del firing[id_]
                 self._tell(alert, "resolved", now - true_at)
         self._firing = firing
@@ -90,7 +95,7 @@ class Alerts:
             webhook.send(stopped)
 
     def gauges(self) -> dict[tuple[str, ...], list[float]]:
-        counts = Counter(("alerts_firing", one.finding.kind, one.finding.where) for one, _ in self._firing.values())
+        counts = Counter(("alerts_firing", alert.finding.kind, alert.finding.where) for alert, _ in self._firing.values())
         unsent = sum(len(webhook.waiting) for webhook in self._webhooks.values())
         return {("alerts_unsent",): [unsent], **{series: [count] for series, count in counts.items()}}
 
@@ -98,15 +103,16 @@ class Alerts:
         """Returns the settings of the service that a finding is about."""
         return next(
             (
-                one
-                for one in self._services
-                if where.removeprefix("outbox ") == one.service or where.startswith(f"{one.group_prefix}{one.service}.")
+                settings
+                for settings in self._services
+                if where.removeprefix("outbox ") == settings.service
+                or where.startswith(f"{settings.group_prefix}{settings.service}.")
             ),
             self._services[0],
         )
 
-    def _found(self, numbers: AppStatus) -> Iterator[_Alert]:
-        for finding in findings(numbers, StatusHooks()):  # the features' problems follow, each with its source
+    def _current_alerts(self, numbers: AppStatus) -> Iterator[_Alert]:
+        for finding in findings(numbers, StatusHooks()):  # The features' problems are added below, each with its source.
             settings = self._settings(finding.where)
             if finding.kind != "dead_letters":
                 yield _Alert(finding, settings.alert_after_s)
@@ -114,37 +120,38 @@ class Alerts:
                 what = f"{finding.what}, the oldest {age_s / 60:.0f} min old"
                 yield _Alert(finding._replace(kind="old_dead_letter", what=what), 0)
         for outbox in numbers["outboxes"]:
-            yield from () if "error" in outbox else _of_outbox(outbox, self._settings(outbox["name"]))
+            if "error" not in outbox:
+                yield from _outbox_alerts(outbox, self._settings(outbox["name"]))
         for consumer in numbers["consumers"]:
-            yield from _of_consumer(consumer, self._settings(consumer["consumer"]))
-            yield from _of_sources(consumer, self._hooks.problems(consumer), self._settings(consumer["consumer"]))
+            yield from _consumer_alerts(consumer, self._settings(consumer["consumer"]))
+            yield from _source_alerts(consumer, self._hooks.problems(consumer), self._settings(consumer["consumer"]))
 
     def _tell(self, alert: _Alert, state: str, since_s: float) -> None:
-        one = alert.finding
-        told = {
+        finding = alert.finding
+        fields = {
             "id": alert.id,
-            "kind": one.kind,
-            "where": one.where,
-            "what": self._app.redactor.text(one.what),
-            "do": one.fix,
+            "kind": finding.kind,
+            "where": finding.where,
+            "what": self._app.redactor.text(finding.what),
+            "do": finding.fix,
             "since": f"{datetime.now(UTC) - timedelta(seconds=since_s):%Y-%m-%dT%H:%M:%SZ}",
-            "owner": one.owner,
-            "runbook": one.runbook,
+            "owner": finding.owner,
+            "runbook": finding.runbook,
         }
-        text = f"{one.where}: {inert(told['what']).translate(_PLAIN)}"
+        text = f"{finding.where}: {inert(fields['what']).translate(_PLAIN)}"
         if state == "firing":
-            _log.error("alert_firing", **told)
-            text += "".join(f"\n{name}: {told[name]}" for name in ("since", "owner", "do", "runbook") if told[name])
+            _log.error("alert_firing", **fields)
+            text += "".join(f"\n{name}: {fields[name]}" for name in ("since", "owner", "do", "runbook") if fields[name])
         else:
-            _log.info("alert_resolved", **told)
+            _log.info("alert_resolved", **fields)
             text = f"Resolved: {text}"
-        if url := self._settings(one.where).alert_webhook_url:
-            self._webhooks[url].add({"state": state, "app": self._app.name, **told, "text": text})
+        if url := self._settings(finding.where).alert_webhook_url:
+            self._webhooks[url].add({"state": state, "app": self._app.name, **fields, "text": text})
 
 
-def _of_outbox(outbox: OutboxStatus, settings: Settings) -> Iterator[_Alert]:
+def _outbox_alerts(outbox: OutboxStatus, settings: Settings) -> Iterator[_Alert]:
     behind = outbox["relays"] and outbox["in_log_bytes"] is None and (outbox["oldest_age_s"] or 0) > _BACKLOG_S
-    if behind and (what := _slow(outbox["waiting"], outbox["drain_s"], settings)):
+    if behind and (what := _describe_slow_backlog(outbox["waiting"], outbox["drain_s"], settings)):
         yield _Alert(
             HealthFinding(
                 f"outbox {outbox['name']}",
@@ -157,38 +164,42 @@ def _of_outbox(outbox: OutboxStatus, settings: Settings) -> Iterator[_Alert]:
         )
 
 
-def _of_consumer(one: ConsumerStatus, settings: Settings) -> Iterator[_Alert]:
-    name = one["consumer"]
-    whose = (one["owner"], one["runbook"] or "")
-    for cause in one["causes"]:
+def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_Alert]:
+    name = consumer["consumer"]
+    contacts = (consumer["owner"], consumer["runbook"] or "")
+    for cause in consumer["causes"]:
         if not cause["on_hold"]:
             task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"
             what = f"{amount(cause['count'], 'dead letter')} of a new cause{task}: {cause['error'][:200] or cause['reason']}"
             fix = f"`bothends dead list --consumer {name} --fingerprint {cause['fingerprint']}`"
-            yield _Alert(HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *whose), 0, cause["fingerprint"])
-    is_working = one["worker_alive"] and not one["paused"]
-    if is_working and (what := _slow(one["lag"], one["drain_s"], settings)):
-        # Without a rate, one long handler may be running: that is too slow only when the limit itself has passed.
-        after_s = settings.alert_drain_s if one["drain_s"] is None else settings.alert_after_s
+            yield _Alert(HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *contacts), 0, cause["fingerprint"])
+    is_working = consumer["worker_alive"] and not consumer["paused"]
+    if is_working and (what := _describe_slow_backlog(consumer["lag"], consumer["drain_s"], settings)):
+        # If no rate is known, a single long handler may be running. So the alert fires only after ``alert_drain_s`` itself has
+        # passed.
+        after_s = settings.alert_drain_s if consumer["drain_s"] is None else settings.alert_after_s
         fix = "start more workers, or see why the handlers are slow"
-        yield _Alert(HealthFinding(name, what, fix, "slow_drain", None, *whose), after_s)
+        yield _Alert(HealthFinding(name, what, fix, "slow_drain", None, *contacts), after_s)
 
 
-def _of_sources(one: ConsumerStatus, problems: list[Problem], settings: Settings) -> Iterator[_Alert]:
-    """Missing events fire at once, since the worker has waited for them already. A manifest may only have been overtaken."""
-    name = one["consumer"]
+def _source_alerts(consumer: ConsumerStatus, problems: list[Problem], settings: Settings) -> Iterator[_Alert]:
+    """Yields an alert for each problem that a feature has found at a consumer. Missing events fire at once, since the worker
+    has already waited for them. Other problems fire after a delay: a manifest that seems lost may only be out of order."""
+    name = consumer["consumer"]
     for what, fix, kind, since_s, subject in problems:
-        plain = fix == inert(fix).translate(_PLAIN)  # ids are in it, and a command that was made harmless would not work
+        # The fix contains ids. If escaping would change them, the command would no longer work, so a general one is shown
+        # instead.
+        plain = fix == inert(fix).translate(_PLAIN)
         do = fix if plain else f"`bothends missing list --consumer {name}` has the details"
         yield _Alert(
-            HealthFinding(name, what, do, kind, since_s, one["owner"], one["runbook"] or ""),
+            HealthFinding(name, what, do, kind, since_s, consumer["owner"], consumer["runbook"] or ""),
             0 if kind == "events_missing" else settings.alert_after_s,
             subject,
         )
 
 
-def _slow(waiting: int | None, drain_s: float | None, settings: Settings) -> str:
-    """Describes a backlog that takes too long. Returns nothing for any other."""
+def _describe_slow_backlog(waiting: int | None, drain_s: float | None, settings: Settings) -> str:
+    """Describes a backlog that does not shrink, or needs longer than ``alert_drain_s`` to drain. Returns "" for any other."""
     if not waiting or (drain_s is not None and drain_s <= settings.alert_drain_s):
         return ""
     takes = "does not shrink" if drain_s is None else f"takes {math.ceil(drain_s / 60)} min at this rate"

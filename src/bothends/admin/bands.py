@@ -1,4 +1,4 @@
-"""Finds calls in a band of priority that no worker reads, as after a rollback."""
+"""Finds task calls that wait in a priority topic (band) that no worker reads, for example after a rollback."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ __all__ = ["left_in", "unread"]
 
 
 def unread(admin: AdminSteps, consumer: ConsumerStatus, declared: Consumer) -> Steps[list[str]]:
-    """Returns the consumer's bands that its workers do not read. ``consumer`` has its numbers."""
+    """Returns the consumer's priority topics (bands) that its workers do not read."""
     high, _, low = declared.bands
     if consumer["worker_seen_age_s"] is None:
         return [] if declared.reads_bands else [high, low]
@@ -27,14 +27,15 @@ def unread(admin: AdminSteps, consumer: ConsumerStatus, declared: Consumer) -> S
 
 
 def left_in(broker: Broker, group: str, topics: list[str]) -> list[Trouble]:
-    """Raises PublishError if the broker does not answer."""
-    found = [what for topic in topics if _exists(broker, topic) and (what := _left(broker, group, topic))]
-    if not found:
+    """Returns a problem report if task calls are stranded in these priority topics, which no worker reads. Raises PublishError
+    if the broker does not answer."""
+    descriptions = [what for topic in topics if _exists(broker, topic) and (what := _left(broker, group, topic))]
+    if not descriptions:
         return []
     return [
         Trouble(
             "band_unread",
-            f"its workers read no bands of priority, but {', and '.join(found)}",
+            f"its workers read no bands of priority, but {', and '.join(descriptions)}",
             "set 'priorities': True in the OPTIONS of TASKS, run `bothends topics create`, and restart the workers, with a "
             "release that has that option. To do without, remove the priorities first, and the topics once they are empty",
         )
@@ -42,7 +43,8 @@ def left_in(broker: Broker, group: str, topics: list[str]) -> list[Trouble]:
 
 
 def _exists(broker: Broker, topic: str) -> bool:
-    """False without the right to ask, which applications without priorities do not need."""
+    """Returns whether the topic exists. Returns False if access is denied, since applications without priorities do not need
+    that permission."""
     try:
         return broker.topic(topic).state in ("ok", "no_leader")
     except PublishError as error:

@@ -1,4 +1,4 @@
-"""Lets an application go on with a broker that has lost everything, or with another one."""
+"""Lets an application continue after its broker has lost all data, or has been replaced by another broker."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = ["adopt", "check_stopped", "restart_consumers"]
 
 
 def check_stopped(console: Console, service: str | None) -> None:
-    """Raises Refused while a relay runs: it would publish new events before the lost ones."""
+    """Raises OperatorCommandRefused while a relay runs, since it would publish new events before the lost ones."""
     for database in console.databases(service):
         admin = database.store.admin
         if any(lives(process, admin.dialect.has_server) is not False for process in database.ask(relay_processes(admin))):
@@ -44,19 +44,23 @@ def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
 
 
 def restart_consumers(console: Console, service: Service, actor: Actor) -> list[str]:
-    """Lets consumers read from the first record wherever the broker lacks their position. Returns those that it has reset.
-    A restored broker may have an old position, or old messages in a queue. So all earlier records count as old copies,
-    unless the consumer has no inbox to tell them from its backlog."""
-    found = []
+    """Resets consumers to the first record wherever the broker has lost their position. Returns the names of those that were
+    reset.
+
+    A restored broker may have an old position, or old messages in a queue. So all earlier records are marked as old copies,
+    unless the consumer has no inbox with which to distinguish them from its backlog.
+    """
+    reset_names = []
     for consumer in service.consumers.values():
         row = console.recorded(service, *console.names(consumer))
         broker = console.answering_broker(service)
-        # A topic that is new in this release has lost no position, and a reset would pass for the move of its handler.
+        # Skip topics that are new in this release. They have lost no position, and a reset would be mistaken for a handler that
+        # has moved between consumers.
         if row is None or not (topics := [topic for topic in consumer.topics if topic in row.topics]):
             continue
         database = console.database(service)
         for topic in topics if consumer.inbox else ():
-            if queue_of(topic) is None:  # nothing is recovered of another program's queue
+            if queue_of(topic) is None:  # Queues that another program fills are not recovered.
                 lost = range(max(1, broker.topic(topic).partitions))
                 database.transact(partial(note_recovery, database.store.admin, row.id, topic, lost=lost))
         if not broker.features.positions:
@@ -64,5 +68,5 @@ def restart_consumers(console: Console, service: Service, actor: Actor) -> list[
         moves = [move for move in resets.moves(broker, row, topics, StartAt(), None) if not move.lag.has(move.lag.position)]
         if moves:
             resets.reset(database, broker, row, moves, actor, StartAt())
-            found.append(row.name)
-    return found
+            reset_names.append(row.name)
+    return reset_names

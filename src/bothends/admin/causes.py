@@ -1,7 +1,7 @@
 """Groups dead letters by cause, and puts causes on hold.
 
-A cause is a consumer and a fingerprint. Triggers keep its counts in ``dead_counts``, so it is read as quickly with millions of
-dead letters as with ten. A cause on hold is still counted, but ``health`` and alerts leave it out.
+A cause is a pair of a consumer and an error fingerprint. Triggers maintain its counts in ``dead_counts``, so reading it is as
+fast with millions of dead letters as with ten. A cause on hold is still counted, but ``health`` and alerts ignore it.
 """
 
 from __future__ import annotations
@@ -37,55 +37,58 @@ _COMPARED_MAX = 100
 def causes(admin: AdminSteps, wanted: Filter = _OPEN, limit: int = 100) -> Steps[list[dict[str, Any]]]:
     """Returns the causes of open dead letters, the largest first, each with its oldest dead letter as the example.
 
-    ``trend`` has the number that died in each of the last 24 hours. ``name`` is a task's only if all are known to be of that
-    task. If ``wanted`` selects by more than consumer and fingerprint, the dead letters themselves are counted, which takes
-    longer.
+    ``trend`` has the number of new dead letters in each of the last 24 hours. ``name`` is the name of a task only if all dead
+    letters of the cause are known to belong to that task. If ``wanted`` filters by more than consumer and fingerprint, the dead
+    letters themselves are counted, which takes longer.
     """
     selection = yield from selection_of(admin, wanted)
-    found = yield from cause_rows.largest(admin, selection, limit)
-    if not found:
+    largest = yield from cause_rows.largest(admin, selection, limit)
+    if not largest:
         return []
-    next_hour = int(found[0].counted_at_s // 3600) + 1
-    trends = yield from cause_rows.trends(admin, [one.cause for one in found], range(next_hour - TREND_HOURS, next_hour))
+    next_hour = int(largest[0].counted_at_s // 3600) + 1
+    trends = yield from cause_rows.trends(
+        admin, [counted.cause for counted in largest], range(next_hour - TREND_HOURS, next_hour)
+    )
     rows = []
-    for one in found:
-        if example := (yield from _example(admin, one.cause, selection)):  # else its last dead letter was just closed
+    for counted in largest:
+        # There is no example if the cause's last dead letter was closed a moment ago.
+        if example := (yield from _example(admin, counted.cause, selection)):
             rows.append(
                 {
-                    "consumer": one.name,
-                    "owner": one.owner,
-                    "fingerprint": one.cause.fingerprint,
-                    "count": one.letters,
+                    "consumer": counted.name,
+                    "owner": counted.owner,
+                    "fingerprint": counted.cause.fingerprint,
+                    "count": counted.letters,
                     **example,
-                    "trend": trends[one.cause],
+                    "trend": trends[counted.cause],
                 }
             )
     return rows
 
 
 def _example(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[dict[str, Any]]:
-    if (found := (yield from cause_rows.example_of(admin, cause, wanted))) is None:
+    if (letter := (yield from cause_rows.example_of(admin, cause, wanted))) is None:
         return {}
-    runs = failed_runs(found.history)
-    name = found.name
-    if name != found.type and not is_cause_of(cause.fingerprint, name):  # stored by an earlier release, or skipped
+    runs = failed_runs(letter.history)
+    name = letter.name
+    if name != letter.type and not is_cause_of(cause.fingerprint, name):  # stored by an earlier release, or skipped
         names = yield from cause_rows.names_in(admin, cause, wanted, _COMPARED_MAX + 1)
         if len(names) > _COMPARED_MAX or any(other != name for other in names):
             name = TASK_TYPE
-    until_s = found.hold_until_s
+    until_s = letter.hold_until_s
     return {
-        "example": found.id,
-        "reason": found.reason,
-        "old_copy": is_old_copy(found.reason, found.attempts),
-        "type": found.type,
+        "example": letter.id,
+        "reason": letter.reason,
+        "old_copy": is_old_copy(letter.reason, letter.attempts),
+        "type": letter.type,
         "name": name,
-        "error": found.error.strip().rpartition("\n")[2],
+        "error": letter.error.strip().rpartition("\n")[2],
         "place": users_line(runs[-1].get("traceback", "")) if runs else None,
-        "hold": None if until_s is None else {"note": found.hold_note, "by": found.hold_by, "until": _moment(until_s)},
-        "oldest": found.oldest,
-        "oldest_age_s": round(found.oldest_age_s, 1),
-        "newest": found.newest,
-        "newest_age_s": round(found.newest_age_s, 1),
+        "hold": None if until_s is None else {"note": letter.hold_note, "by": letter.hold_by, "until": _moment(until_s)},
+        "oldest": letter.oldest,
+        "oldest_age_s": round(letter.oldest_age_s, 1),
+        "newest": letter.newest,
+        "newest_age_s": round(letter.newest_age_s, 1),
     }
 
 
@@ -94,8 +97,8 @@ def _moment(unix_s: float) -> str:
 
 
 def of_consumer(admin: AdminSteps, consumer: int) -> Steps[DeadLetterCounts]:
-    """Returns what ``status`` tells about a consumer's dead letters. The counts are of all causes, and ``oldest_dead_age_s``
-    is of those that are not on hold. ``causes`` lists the 100 newest."""
+    """Returns a consumer's dead letter counts for ``status``. The counts include all causes, while ``oldest_dead_age_s``
+    ignores those on hold. ``causes`` lists the 100 newest."""
     totals, newest = yield from cause_rows.of_consumer(admin, consumer, _LISTED_MAX)
     return {
         "dead": totals.letters,
@@ -105,35 +108,37 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[DeadLetterCounts]:
         "oldest_dead_age_s": None if totals.oldest_age_s is None else round(totals.oldest_age_s, 3),
         "causes": [
             {
-                "fingerprint": one.fingerprint,
-                "count": one.letters,
-                "oldest_age_s": round(one.age_s, 3),
-                "on_hold": one.on_hold,
-                "reason": one.reason,
-                "error": one.error,
-                "type": one.type,
-                "name": one.name if is_cause_of(one.fingerprint, one.name) else one.type,
+                "fingerprint": cause.fingerprint,
+                "count": cause.letters,
+                "oldest_age_s": round(cause.age_s, 3),
+                "on_hold": cause.on_hold,
+                "reason": cause.reason,
+                "error": cause.error,
+                "type": cause.type,
+                "name": cause.name if is_cause_of(cause.fingerprint, cause.name) else cause.type,
             }
-            for one in newest
+            for cause in newest
         ],
     }
 
 
 def until_of(text: str) -> datetime:
-    """Parses a duration, a date or a time; in UTC unless it has an offset. Raises ConfigError for anything else."""
+    """Parses the end of a hold: a duration, a date or a time, in UTC unless it has an offset. Raises ConfigError for anything
+    else."""
     try:
         if (seconds := seconds_of(text)) is not None:
             return datetime.now(UTC) + timedelta(seconds=seconds)
-        found = datetime.fromisoformat(text.strip())
+        until = datetime.fromisoformat(text.strip())
     except (ValueError, OverflowError) as error:
         raise ConfigError(f"a hold cannot end at {text[:50]!r}; write {EXAMPLES}, or a date such as 2027-01-31") from error
-    return found if found.tzinfo else found.replace(tzinfo=UTC)
+    return until if until.tzinfo else until.replace(tzinfo=UTC)
 
 
 def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, actor: Actor) -> Steps[None]:
-    """Puts a cause on hold, with the actor's reason as its note. The hold also covers later dead letters of this cause.
+    """Puts a cause of dead letters on hold, so that health checks and alerts ignore it until ``until``. The actor's reason
+    becomes the hold's note. The hold also covers later dead letters of this cause.
 
-    Raises ConfigError without a note or an end within a year, and NotThere if the cause has no open dead letter.
+    Raises ConfigError without a note or an end within a year, and OperatorTargetNotFound if the cause has no open dead letter.
     """
     if not actor.reason.strip():
         raise ConfigError("a hold needs a note; give the reason why these dead letters can wait")
@@ -153,7 +158,7 @@ def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, ac
 
 
 def release(admin: AdminSteps, consumer: str, fingerprint: str, actor: Actor) -> Steps[bool]:
-    """Ends the hold of a cause. Returns False if it had none."""
+    """Ends the hold on a cause of dead letters. Returns False if the cause was not on hold."""
     number = (yield from consumer_row(admin, consumer)).id
     ended = yield from cause_rows.end_hold(admin, Cause(number, fingerprint))
     if ended:

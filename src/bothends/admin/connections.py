@@ -24,7 +24,8 @@ _FIXES = {
 
 
 def risks(database: Database, consumers: Sequence[Consumer], setting: int | None) -> Iterator[Risk]:
-    """Takes one process to run all ``consumers``. ``setting`` is ``connections``. The clients of a pooler are not limited."""
+    """Yields a warning if the workers may need more connections than the database allows. Assumes that each process runs all
+    ``consumers``. ``setting`` is the ``connections`` setting. Yields nothing behind a connection pooler."""
     if not consumers or is_pooled(database.connection):
         return
     limit = database.ask(database.store.connection_limit())
@@ -33,38 +34,39 @@ def risks(database: Database, consumers: Sequence[Consumer], setting: int | None
     processes = max(1, database.ask(_processes(database.store.admin)))
     each = 1 if all(consumer.service.orm is None for consumer in consumers) else WITH_DJANGO
     wanted = _at_once(consumers, budget(setting, math.inf))
-    of_tasks = _of_tasks(consumers)
+    of_tasks = _task_connections(consumers)
     others = OTHER_CONNECTIONS + of_tasks
     need = processes * (wanted * each + others)
     if need < limit.least:
         return
-    whose = limit._fields[limit.index(limit.least)]
+    limited_by = limit._fields[limit.index(limit.least)]
     gets = _at_once(consumers, budget(setting, limit.least, each))
-    leaves_room = processes == 1 and gets < wanted and gets * each + others <= limit.least
-    room = (math.ceil(limit.least / processes) - 1 - others) // each
+    has_spare_capacity = processes == 1 and gets < wanted and gets * each + others <= limit.least
+    max_setting = (math.ceil(limit.least / processes) - 1 - others) // each
     callbacks, lost = ("", "") if each == 1 else (", as many for on_commit callbacks,", ", and a refused callback is lost")
     callbacks += f" {of_tasks} for tasks without a transaction," if of_tasks else ""
     yield Risk(
         "warning",
         "connections",
         f"{processes} worker {'process' if processes == 1 else 'processes'} may need {need} connections ({wanted} for handlers"
-        f"{callbacks} and {OTHER_CONNECTIONS} others in each), and the {whose}'s limit is {limit.least:g}, so "
-        + ("handlers get fewer" if leaves_room else f"other clients can be refused{lost}"),
-        _FIXES[whose] + (f", or set `connections` to at most {room}" if room > 0 else ""),
+        f"{callbacks} and {OTHER_CONNECTIONS} others in each), and the {limited_by}'s limit is {limit.least:g}, so "
+        + ("handlers get fewer" if has_spare_capacity else f"other clients can be refused{lost}"),
+        _FIXES[limited_by] + (f", or set `connections` to at most {max_setting}" if max_setting > 0 else ""),
     )
 
 
 def _processes(admin: AdminSteps) -> Steps[int]:
     """Returns the number of worker processes that run on this database now."""
-    found: set[str] = set()
+    names: set[str] = set()
     for consumer in (yield from recorded(admin.table)):
         workers = yield from seen(admin, "worker", consumer.id)
-        found.update(name for name, age_s in workers.items() if age_s <= WORKER_GONE_S)
-    return len(found)
+        names.update(name for name, age_s in workers.items() if age_s <= WORKER_GONE_S)
+    return len(names)
 
 
-def _of_tasks(consumers: Sequence[Consumer]) -> int:
-    """Returns the most connections that tasks without a transaction open at once. No budget limits those."""
+def _task_connections(consumers: Sequence[Consumer]) -> int:
+    """Returns the maximum number of connections that tasks without a transaction open at once. The connection budget does not
+    limit them."""
     return sum(
         consumer.concurrency or THREADS
         for consumer in consumers
@@ -73,11 +75,12 @@ def _of_tasks(consumers: Sequence[Consumer]) -> int:
 
 
 def _at_once(consumers: Sequence[Consumer], limits: Budget) -> int:
-    """Returns the most connections that handlers use at once, without the extra ones for consumers that would starve."""
-    own = shared = 0
+    """Returns the maximum number of connections that handlers use at once, not counting the extra ones for consumers that would
+    starve."""
+    dedicated = shared = 0
     for consumer in consumers:
         effects = {handler.effects for handler in consumer.handlers.values()}
-        has_own = (consumer.concurrency or 1) > 1 and False in effects
-        own += (consumer.concurrency or 0) if has_own else 0
-        shared += (consumer.concurrency or THREADS) if not has_own or True in effects else 0
-    return int(min(limits.most, own + min(limits.shared, shared)))
+        has_dedicated = (consumer.concurrency or 1) > 1 and False in effects
+        dedicated += (consumer.concurrency or 0) if has_dedicated else 0
+        shared += (consumer.concurrency or THREADS) if not has_dedicated or True in effects else 0
+    return int(min(limits.most, dedicated + min(limits.shared, shared)))

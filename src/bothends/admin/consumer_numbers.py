@@ -1,4 +1,4 @@
-"""Reads what a database tells about its consumers, for the status."""
+"""Reads the status figures of consumers from a database."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
 
     The lag is known only to the broker; ``lag.add_from_broker`` adds it.
     """
-    found = yield from consumer_counts.states(admin, only)
+    states = yield from consumer_counts.states(admin, only)
     lost = yield from losses.of_topics(admin, _RECENT_MAX)
     reported = yield from noted(admin)
     rows = []
-    for row in found:
+    for row in states:
         rows.append((yield from _numbers_of(admin, row, lost, reported)))
     return rows
 
@@ -111,7 +111,7 @@ def _numbers_of(
 
 
 def _exclusive(admin: AdminSteps, consumer: int) -> Steps[list[ExclusiveRun]]:
-    """Returns the crash suspects that keep all other handlers of their process waiting for their whole run."""
+    """Returns the crash suspects that are running exclusively: all other handlers in their process wait until they finish."""
     return [
         {"source": source, "id": id, "worker": worker, "age_s": rounded(max(0.0, age_s))}
         for (worker, messages), age_s in (yield from start_markers.exclusive(admin, consumer))
@@ -120,7 +120,8 @@ def _exclusive(admin: AdminSteps, consumer: int) -> Steps[list[ExclusiveRun]]:
 
 
 def _processed_per_s(admin: AdminSteps, consumer: int) -> Steps[float]:
-    """Computes what ``rate_per_s`` would from the newest inbox rows, without fetching them."""
+    """Returns the consumer's recent rate of processed messages. The result equals ``rate_per_s`` of the newest inbox rows, but
+    the rows are not fetched."""
     rows, within, oldest_s = yield from consumer_counts.recently_processed(admin, consumer, _RECENT_MAX, _WINDOW_S)
     return float(within / (max(oldest_s or 0.0, 0.001) if within == rows > 1 else _WINDOW_S))
 
@@ -173,9 +174,9 @@ def never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> C
 
 
 def loops(admin: AdminSteps, service: str) -> Steps[list[LoopStatus]]:
-    """Returns the service's consumers that only ``inbox.add`` has used."""
-    found: list[LoopStatus] = []
-    for row in sorted((yield from recorded(admin.table)), key=lambda one: one.name):
+    """Returns the status of the service's consumers that no worker has run, and that only calls to ``inbox.add`` have used."""
+    statuses: list[LoopStatus] = []
+    for row in sorted((yield from recorded(admin.table)), key=lambda record: record.name):
         if row.loop and row.name.startswith(f"{service}."):
-            found.append({"consumer": row.name, "processed_per_s": rounded((yield from _processed_per_s(admin, row.id)))})
-    return found
+            statuses.append({"consumer": row.name, "processed_per_s": rounded((yield from _processed_per_s(admin, row.id)))})
+    return statuses

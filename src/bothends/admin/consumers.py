@@ -52,12 +52,13 @@ def consumers(admin: AdminSteps, services: Sequence[str], names: Collection[str]
 
 def workers(admin: AdminSteps, name: str) -> Steps[list[dict[str, Any]]]:
     """Returns the live workers of a consumer, with the seconds since the last report of each."""
-    found = yield from seen(admin, "worker", (yield from consumer_row(admin, name)).id)
-    return [{"worker": worker, "age_s": round(age_s, 1)} for worker, age_s in sorted(found.items()) if age_s <= WORKER_GONE_S]
+    ages = yield from seen(admin, "worker", (yield from consumer_row(admin, name)).id)
+    return [{"worker": worker, "age_s": round(age_s, 1)} for worker, age_s in sorted(ages.items()) if age_s <= WORKER_GONE_S]
 
 
 def of_worker(console: Console, name: str) -> tuple[Service, str]:
-    """Returns what ``console.consumer`` does. Raises ConfigError for a consumer whose messages no worker fetches."""
+    """Returns the service and the full name of a consumer that workers run. Raises ConfigError for a consumer that only
+    ``inbox.add`` has used."""
     service, full = console.consumer(name)
     if console.loop(service, full) is not None:
         raise ConfigError(
@@ -67,14 +68,14 @@ def of_worker(console: Console, name: str) -> tuple[Service, str]:
 
 
 def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Steps[bool]:
-    """Pauses or resumes a consumer. Resuming also makes its probes of unavailable systems due. Returns False, and writes no
-    audit row, if nothing has changed."""
+    """Pauses or resumes a consumer. Resuming also makes its open circuits probe at once. Returns False, and writes no audit
+    row, if nothing has changed."""
     row = yield from consumer_row(admin, name)
     is_switched = yield from consumer_rows.set_paused(admin, row.id, paused)
     probes = not paused and (yield from outage_rows.probe_now(admin, row.id))
     if not (is_switched or probes):
         return False
-    # No missing version could come during the pause.
+    # A missing version could not arrive during the pause, so the messages that wait for one get that much more time.
     if is_switched and not paused and (pause := (yield from last_pause(admin, row.names))):
         yield from wait_longer(admin, row.id, max(0.0, float(pause["age_s"])), GAP_PATIENCE_MAX.total_seconds())
     yield from audit(admin, actor, "consumers pause" if paused else "consumers resume", name, {})
@@ -88,15 +89,16 @@ def detach(admin: AdminSteps, name: str, actor: Actor) -> Steps[None]:
 
 
 def unread_retries(console: Console, service: Service, row: Recorded) -> dict[str, int | None]:
-    """Counts as ``retries`` the records in the retry topics of the release ``deacb9c`` that no worker has read or taken over.
-    The count is None if the broker does not tell. Returns no count for a consumer without such topics."""
+    """Returns ``{"retries": count}``: the records in the consumer's legacy retry topics (release ``deacb9c``) that no worker
+    has read or taken over. The count is None if the broker cannot be asked. Returns an empty dict if there are no such
+    topics."""
     database = console.database(service)
     note = database.ask(carried(database.store.admin, row))
     if note is None or note.done or not (topics := note.retry_topics()):
         return {}
     try:
         broker = console.answering_broker(service)
-        lags = broker.lag(note.group, there) if (there := list(broker.topic_ids(topics))) else []
+        lags = broker.lag(note.group, existing) if (existing := list(broker.topic_ids(topics))) else []
     except (ConfigError, PublishError):
         return {"retries": None}
     return {
@@ -108,7 +110,8 @@ def unread_retries(console: Console, service: Service, row: Recorded) -> dict[st
 
 
 def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Owed, int]) -> str | None:
-    """Returns why ``forget`` is refused, if the consumer has messages that would never be handled after it."""
+    """Returns the reason to refuse ``forget`` if the consumer has messages that would then never be handled, and otherwise
+    None."""
     if (retries := counts.get("retries", 0)) != 0:
         return (
             f"{name} has {'an unknown number of' if retries is None else retries} unread messages in its retry topics, which "
@@ -140,10 +143,10 @@ def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Ow
 
 
 def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False) -> Steps[None]:
-    """Marks a consumer as forgotten. From then on no name leads to it, and ``purge_forgotten`` removes its rows.
+    """Marks a consumer as forgotten. It can then no longer be found by name, and ``purge_forgotten`` removes its rows.
 
-    Events that it emitted and audit rows stay. Raises Refused if it has parked messages or open dead letters, unless
-    ``unhandled`` is true.
+    Events that it emitted and audit rows stay. Raises OperatorCommandRefused if it has parked messages or open dead letters,
+    unless ``unhandled`` is true.
     """
     row = yield from consumer_row(admin, name)
     counts = yield from belongings(admin, row.id)
@@ -157,9 +160,10 @@ def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = Fals
 
 
 def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:
-    """Returns the record of a consumer by its name, or None for a consumer group that only the broker knows.
+    """Looks up a consumer that an operator wants to forget. Returns its service and its record; the record is None for a
+    consumer group that only the broker knows.
 
-    Raises ConfigError if there is neither, if the code still declares the consumer, and if another application may.
+    Raises ConfigError if there is no such consumer or group, if the code still declares it, or if another application may.
     """
     for service in console.app.services:
         full = console.app.settings[service.name].group_prefix + name
@@ -171,26 +175,26 @@ def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:
             raise _still_declared(console, name)
         if row is not None or (console.app.settings[service.name].broker_url and name in console.broker(service).abandoned()):
             return service, row
-    if (found := _of_renamed_service(console, name)) is not None:
-        return found
+    if (renamed := _of_renamed_service(console, name)) is not None:
+        return renamed
     console.consumer(name)  # raises an error that lists the consumers
     raise ConfigError(f"no consumer {name!r}")
 
 
 def _of_renamed_service(console: Console, name: str) -> tuple[Service, Recorded] | None:
-    """Finds a consumer of a service that the application does not have. Raises ConfigError unless one of the application's
-    has started in its place."""
-    ours = {one.name for one in console.app.services}
+    """Finds a stored consumer whose service is not part of the application, as after renaming a service. Raises ConfigError
+    unless one of the application's consumers has replaced it."""
+    service_names = {service.name for service in console.app.services}
     for service in console.app.services:
         row = console.recorded(service, name)
         database = console.database(service)
-        if row is None or row.loop or not row.service or row.service in ours:
+        if row is None or row.loop or not row.service or row.service in service_names:
             continue
         if console.declares(database, name):
             raise _still_declared(console, name)
-        for one in console.app.services:
-            if database.ask(is_replaced(database.store.admin, row, console.started(database, one.name))):
-                return one, row
+        for successor in console.app.services:
+            if database.ask(is_replaced(database.store.admin, row, console.started(database, successor.name))):
+                return successor, row
         raise ConfigError(
             f"{name} is of a service that {console.app.name} does not have, and may be another application's; if that service "
             f"is gone for good, give --app a module that has only Service({row.service!r}), with the same database and broker"

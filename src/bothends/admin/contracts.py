@@ -32,7 +32,7 @@ _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
 @dataclass(slots=True)
 class Contract:
-    """One version of one event type. ``text`` is what its file should contain."""
+    """The result of comparing one version of an event type with its contract file. ``text`` is what the file should contain."""
 
     path: Path
     state: Literal["unchanged", "new", "changed", "undeclared"]
@@ -48,24 +48,24 @@ def compare(app: App, folder: Path, compat: Compat) -> list[Contract]:
             classes.setdefault(_path(folder, event.type, event.version), {}).setdefault(event, service)
     if not classes:
         raise ConfigError(f"{app.name} imports no class with @event; name their modules in Service(..., include=[...])")
-    found = [_compared(app, path, events, compat) for path, events in classes.items()]
+    contracts = [_compared(app, path, events, compat) for path, events in classes.items()]
     gone = "no class declares this version any more: keep its class, or delete the file if no such message is left"
-    found += [Contract(path, "undeclared", breaks=[gone]) for path in folder.glob("*.v*.json") if path not in classes]
-    return sorted(found, key=lambda contract: contract.path)
+    contracts += [Contract(path, "undeclared", breaks=[gone]) for path in folder.glob("*.v*.json") if path not in classes]
+    return sorted(contracts, key=lambda contract: contract.path)
 
 
 def find_owed_versions(console: Console, folder: Path) -> Iterator[Contract]:
-    """Yields a broken contract for each version that is still owed, although a handler no longer reads it. The databases are
-    opened only if a handler has given up a version. Raises as ``Console.database`` does."""
+    """Yields a broken contract for each event version that a handler no longer reads, although such events may still be
+    delivered. The databases are opened only if a handler has dropped a version. Raises as ``AdminSession.database`` does."""
     read = [chain(handler.event, "up")[-1] for consumer in console.app.declared() for handler in consumer.handlers.values()]
     oldest = dict(sorted((event.type, event.version) for event in read if event.version > 1))
     declared = [event for service in console.app.services for event in _declared(service)]
     sent_with_newer = {(older.type, older.version) for event in declared for older in chain(event, "down")[1:]}
     for owed in read_all(console.databases()).values() if oldest else ():
-        for one, count in owed.items():
-            if one.version < oldest.get(one.type, 0) and (one.type, one.version) not in sent_with_newer:
-                why = f"a handler no longer reads this version, but is still owed {describe_owed({one: count})}"
-                yield Contract(_path(folder, one.type, one.version), "undeclared", breaks=[why])
+        for event, count in owed.items():
+            if event.version < oldest.get(event.type, 0) and (event.type, event.version) not in sent_with_newer:
+                why = f"a handler no longer reads this version, but is still owed {describe_owed({event: count})}"
+                yield Contract(_path(folder, event.type, event.version), "undeclared", breaks=[why])
 
 
 def _path(folder: Path, type: str, version: int) -> Path:
@@ -73,10 +73,13 @@ def _path(folder: Path, type: str, version: int) -> Path:
 
 
 def _compared(app: App, path: Path, events: dict[EventType, Service], compat: Compat) -> Contract:
-    """Of several classes, the one with the most fields is the contract. The others are consumers' classes, which must be
-    able to read it. A class with a key comes first, since only producers need one."""
+    """Compares the classes that declare one event version with its contract file. The class with the most fields defines the
+    contract; a class with a key takes precedence, since only producers need a key. The other classes belong to consumers, and
+    must be able to read it."""
     schemas = {event: _schema(event) for event in events}
-    event, *readers = sorted(events, key=lambda one: (one.key is None, -len(schemas[one].get("properties", ())), _name(one)))
+    event, *readers = sorted(
+        events, key=lambda candidate: (candidate.key is None, -len(schemas[candidate].get("properties", ())), _name(candidate))
+    )
     schema = schemas[event]
     text = json.dumps({"$schema": _DIALECT, "title": event.type} | schema, indent=2, ensure_ascii=False) + "\n"
     contract = Contract(path, "new", text)
@@ -88,8 +91,10 @@ def _compared(app: App, path: Path, events: dict[EventType, Service], compat: Co
         service = events[event].name
         _ask(Registry(app.settings[service].registry_url), contract, event, event.topic or f"{service}.events")
     for reader in readers:
-        found = breaks(json_schema(event.cls), json_schema(reader.cls), Compat.BACKWARD, event.version)
-        contract.breaks += [f"{_name(reader)} cannot read {_name(event)}: it {one}" for one in found]
+        incompatibilities = breaks(json_schema(event.cls), json_schema(reader.cls), Compat.BACKWARD, event.version)
+        contract.breaks += [
+            f"{_name(reader)} cannot read {_name(event)}: it {incompatibility}" for incompatibility in incompatibilities
+        ]
     return contract
 
 
@@ -98,7 +103,8 @@ def _schema(event: EventType) -> Schema:
 
 
 def _ask(registry: Registry, contract: Contract, event: EventType, topic: str) -> None:
-    """Adds the registry's verdict. Registries differ in their rules, so only asking is sure."""
+    """Asks the schema registry whether it would accept the event's schema, and adds the answer to ``contract.breaks``.
+    Registries differ in their rules, so this cannot be decided locally."""
     format = format_of(event)
     subject = subject_of(event, topic)
     accepted, mode = registry.verdict(subject, format.kind, format.text)
@@ -117,15 +123,15 @@ def _name(event: EventType) -> str:
 
 def _read(path: Path) -> Schema:
     try:
-        found = dict(json.loads(path.read_bytes()))
+        document = dict(json.loads(path.read_bytes()))
     except (ValueError, TypeError) as error:
         raise ConfigError(f"{path} is no JSON object ({error}); restore it from version control") from error
-    return {word: value for word, value in found.items() if word not in ("$schema", "title")}
+    return {word: value for word, value in document.items() if word not in ("$schema", "title")}
 
 
 def _declared(service: Service) -> list[EventType]:
-    """Returns the events that the service's modules know, with their older versions. Raises ConfigError for an event that
-    only a file declares which is not imported, since it would go unchecked, and for a handler's missing upcaster."""
+    """Returns the event types that the service's modules declare or import, with their older versions. Raises ConfigError if a
+    handler lacks an upcaster, or if an event is declared only in a file that is not imported, since it would go unchecked."""
     modules = [sys.modules[name] for name in sorted(modules_of(service)) if name in sys.modules]
     imported = [value for module in modules for value in vars(module).values() if isinstance(value, ModuleType)]
     events = [
@@ -151,5 +157,6 @@ def _declared(service: Service) -> list[EventType]:
 
 def _events_in(module: ModuleType) -> Iterator[EventType]:
     for value in list(getattr(module, "__dict__", {}).values()):
-        if issubclass(type(value), type) and (event := find_event_type(value)) is not None:  # isinstance wakes lazy proxies
+        # ``isinstance`` would evaluate lazy proxies.
+        if issubclass(type(value), type) and (event := find_event_type(value)) is not None:
             yield event

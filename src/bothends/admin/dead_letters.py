@@ -27,7 +27,7 @@ TEXT_MAX = 100_000
 
 
 def seen_now(admin: AdminSteps) -> Steps[str]:
-    """Returns a mark of this moment, for ``Filter.seen``."""
+    """Returns a token for ``Filter.seen``, with which a later command selects only the dead letters that exist now."""
     moment = yield from dead_letter_rows.this_moment(admin)
     return f"{moment.last_id}_{moment.at}"
 
@@ -44,33 +44,35 @@ def letters(admin: AdminSteps, wanted: Filter, *, limit: int = 100, after: str |
 
 
 def owners(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]:
-    """Returns the full name of each dead letter's consumer. Raises NotThere for the first id that is no dead letter."""
-    found = yield from dead_letter_rows.consumers_of(admin, ids)
+    """Returns the full name of each dead letter's consumer. Raises OperatorTargetNotFound for the first id that is not a dead
+    letter."""
+    names = yield from dead_letter_rows.consumers_of(admin, ids)
     for number in ids:
-        if number not in found:
+        if number not in names:
             raise no_such_letter(number)
-    return found
+    return names
 
 
 def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
-    """Returns everything about one dead letter: body, headers, history, both hashes, audit rows and outside calls.
+    """Returns everything about one dead letter: body, headers, history, original and edited hash, audit rows and external
+    calls.
 
-    ``attempts`` counts the runs before it last became a dead letter. ``history`` has the failed runs of all times
-    (``HISTORY_MAX``). ``ended`` says how it was closed; None while it is open.
+    ``attempts`` counts the runs before it last became a dead letter. ``history`` also has the failed runs before earlier
+    redrives, up to ``HISTORY_MAX``. ``ended`` says how it was closed, and is None while it is open.
     """
     letter = yield from letter_of(admin, letter_id)
     body, headers, history, hash_, edited, changed_at = yield from dead_letter_rows.contents_of(admin, letter_id)
     audited = yield from audit_log.of_target(admin, f"dead letter {letter_id}")
     effects = yield from effect_rows.details(admin, letter.inbox)
     is_overdue = letter.state == "done" and REPLY_TO in dict(headers) and is_over(dict(headers), changed_at)
-    lapse = (yield from _lapse(admin, letter)) if is_overdue else None
+    late_outcome = (yield from _describe_late_request(admin, letter)) if is_overdue else None
     return {
         **letter.as_json(),
         "body": _text(body),
         "body_cut": len(body or b"") > TEXT_MAX,
         "headers": [[name, _text(value)] for name, value in headers],
-        "ended": f"{changed_at}: {lapse}" if lapse else _ended(letter, changed_at),
-        "closed_late": lapse is not None,
+        "ended": f"{changed_at}: {late_outcome}" if late_outcome else _ended(letter, changed_at),
+        "closed_late": late_outcome is not None,
         "erased": letter.error == erased.ERROR,
         "history": failed_runs(history),
         "hash": hex_of(hash_),
@@ -80,8 +82,9 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
     }
 
 
-def _lapse(admin: AdminSteps, letter: DeadLetter) -> Steps[str | None]:
-    """Says what became of a request that was done after its deadline. None if it was carried out: only its reply tells."""
+def _describe_late_request(admin: AdminSteps, letter: DeadLetter) -> Steps[str | None]:
+    """Describes the outcome of a dead-lettered request that was closed after its deadline. Returns None if the request was
+    carried out, which only its stored reply shows."""
     if (result := (yield from inbox_rows.result_of(admin, letter.inbox))) is None:
         return "it was past its deadline, and may not have been carried out; the inbox no longer tells"
     try:
@@ -116,6 +119,6 @@ def _text(value: bytes | None) -> str | None:
 
 def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record]]:
     """Returns the consumer's name, and the record as it was delivered, with the body that the dead letter has now."""
-    if (found := (yield from dead_letter_rows.record_of(admin, letter_id))) is None:
+    if (name_and_record := (yield from dead_letter_rows.record_of(admin, letter_id))) is None:
         raise no_such_letter(letter_id)
-    return found
+    return name_and_record

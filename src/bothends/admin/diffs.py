@@ -1,4 +1,4 @@
-"""Shows what an edit changes in a body, at a cost that is linear in the body's size."""
+"""Computes the diff of an edited message body, in time that is linear in the body's size."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from difflib import Match, SequenceMatcher
 __all__ = ["diff"]
 
 _EXACT_MAX = 200
-"""Most lines from the first change to the last that difflib compares. Its cost is quadratic or worse."""
+"""The maximum number of lines, from the first change to the last, that difflib compares. Its cost is quadratic or worse."""
 
 
 def diff(old: bytes, new: bytes) -> list[str]:
-    """Returns the lines of a unified diff; none if nothing changed. That of a large edit is right, but may not be the
-    shortest."""
+    """Returns the lines of a unified diff, or an empty list if nothing changed. The diff of a large edit is correct, but may
+    not be the shortest."""
     before, after = (text.decode(errors="backslashreplace").splitlines() for text in (old, new))
     lines: list[str] = []
     for hunk in _Matcher(before, after).get_grouped_opcodes():
@@ -29,7 +29,7 @@ def _span(start: int, end: int) -> str:
 
 
 class _Matcher(SequenceMatcher[str]):
-    """Leaves only the grouping into hunks to difflib."""
+    """A SequenceMatcher that finds the matching lines of large edits in linear time. difflib still groups them into hunks."""
 
     def __init__(self, old: list[str], new: list[str]) -> None:
         super().__init__(None, old, new)
@@ -60,16 +60,16 @@ def _common(old: list[str], new: list[str], i: int, j: int) -> int:
 
 def _nearest_matches(old: list[str], new: list[str]) -> Iterator[Match]:
     i = j = 0
-    while (found := _next_equal(old, new, i, j)) is not None:
-        size = _common(old, new, *found)
-        yield Match(*found, size)
-        i = found[0] + size
-        j = found[1] + size
+    while (start := _next_equal(old, new, i, j)) is not None:
+        size = _common(old, new, *start)
+        yield Match(*start, size)
+        i = start[0] + size
+        j = start[1] + size
 
 
 def _next_equal(old: list[str], new: list[str], i: int, j: int) -> tuple[int, int] | None:
-    """Finds the nearest place at which both go on with the same three lines. It reads no further than it moves on one
-    side."""
+    """Returns the nearest indexes, from ``i`` and ``j`` on, at which ``old`` and ``new`` continue with the same three lines, or
+    None. It scans only as far as one of the two indexes advances."""
     in_old: dict[tuple[str, ...], int] = {}
     in_new: dict[tuple[str, ...], int] = {}
     for n in range(max(len(old) - i, len(new) - j)):

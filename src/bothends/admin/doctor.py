@@ -1,4 +1,4 @@
-"""Finds settings that can break a promise, before they do. ``health`` finds what is wrong already. Changes no setting."""
+"""Finds settings that put a delivery guarantee at risk, without changing any. ``health`` finds what is already wrong."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ Examined = dict[str, list[Risk]]
 
 
 def examine(console: Console, service: str | None, outage_s: float) -> Examined:
-    """Returns the risks of each database, broker, topic and consumer, also if it has none. Topics must keep their events for
-    ``outage_s`` seconds. A server that does not answer is an error, and the others are still examined."""
+    """Returns the configuration risks of each database, broker, topic and consumer; the list may be empty. Topics must keep
+    their events for ``outage_s`` seconds. An unreachable server is reported as an error, and the others are still examined."""
     app = console.app
-    found: Examined = {
+    examined: Examined = {
         "settings": [
             Risk(
                 "warning", "unknown-variable", f"{name} sets nothing", "correct its name; `bothends config` lists the settings"
@@ -46,47 +46,52 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
         ]
     }
     brokers: dict[str, Broker] = {}
-    for one in app.chosen(service):
-        settings = app.settings[one.name]
-        with risks_at(found, f"database {mask(settings.database_url or f'of {one.name}')}") as risks:
-            risks += _of_database(database := console.database(one, any_shape=True))
+    for chosen in app.chosen(service):
+        settings = app.settings[chosen.name]
+        with risks_at(examined, f"database {mask(settings.database_url or f'of {chosen.name}')}") as risks:
+            risks += _database_risks(database := console.database(chosen, any_shape=True))
             if all(risk.rule != "schema-version" for risk in risks):
-                together = [its for its in app.declared(None) if _database_of(app, its.service) == _database_of(app, one)]
+                together = [
+                    consumer
+                    for consumer in app.declared(None)
+                    if _database_of(app, consumer.service) == _database_of(app, chosen)
+                ]
                 risks += connections.risks(database, together, settings.connections)
-        if settings.broker_url or needs_broker(one):
-            with risks_at(found, f"broker {mask(settings.broker_url or f'of {one.name}')}") as risks:
-                broker = console.answering_broker(one)
+        if settings.broker_url or needs_broker(chosen):
+            with risks_at(examined, f"broker {mask(settings.broker_url or f'of {chosen.name}')}") as risks:
+                broker = console.answering_broker(chosen)
                 risks += broker.risks()
-                brokers[one.name] = broker
-        if settings.registry_url or any(map(_reads_avro, app.declared(one.name))):
+                brokers[chosen.name] = broker
+        if settings.registry_url or any(map(_reads_avro, app.declared(chosen.name))):
             registry = Registry(settings.registry_url)
-            found[f"registry {registry.url or f'of {one.name}'}"] = list(_of_registry(registry))
+            examined[f"registry {registry.url or f'of {chosen.name}'}"] = list(_registry_risks(registry))
     needed: dict[Broker, list[str]] = {}
     # An outbox that cannot be read was reported above.
-    for one, topic, use in in_use(console, service, lambda _: None):
-        if use.needed and one.name in brokers:
-            with risks_at(found, f"topic {topic}") as risks:
-                if not use.may_be_missing or brokers[one.name].topic(topic).state != "missing":
-                    risks += _of_topic(brokers[one.name], topic, outage_s)
-            needed.setdefault(brokers[one.name], []).append(topic)
+    for chosen, topic, use in in_use(console, service, lambda _: None):
+        if use.needed and chosen.name in brokers:
+            with risks_at(examined, f"topic {topic}") as risks:
+                if not use.may_be_missing or brokers[chosen.name].topic(topic).state != "missing":
+                    risks += _of_topic(brokers[chosen.name], topic, outage_s)
+            needed.setdefault(brokers[chosen.name], []).append(topic)
     for broker, topics in needed.items():
         if (risks_of_needing := getattr(broker, "risks_of_needing", None)) is not None:  # Event Hubs allows few topics
-            with risks_at(found, f"broker {mask(broker.url)}") as risks:
+            with risks_at(examined, f"broker {mask(broker.url)}") as risks:
                 risks += risks_of_needing(topics)
     for consumer in app.declared(service):
-        with risks_at(found, f"consumer {app.full_name(consumer)}") as risks:
-            risks += _of_consumer(consumer, brokers.get(consumer.service.name))
-            risks += _of_stops(consumer, app.settings[consumer.service.name].stop_timeout_s)
-            if (its := brokers.get(consumer.service.name)) is not None:
-                risks += queues.risks(consumer, partial(console.group, consumer), its, outage_s)
-                risks += _of_manifest_queues(console, consumer)
-    return {where: list(dict.fromkeys(risks)) for where, risks in found.items()}
+        with risks_at(examined, f"consumer {app.full_name(consumer)}") as risks:
+            risks += _consumer_risks(consumer, brokers.get(consumer.service.name))
+            risks += _stop_timeout_risks(consumer, app.settings[consumer.service.name].stop_timeout_s)
+            if (consumer_broker := brokers.get(consumer.service.name)) is not None:
+                risks += queues.risks(consumer, partial(console.group, consumer), consumer_broker, outage_s)
+                risks += _manifest_queue_risks(console, consumer)
+    return {where: list(dict.fromkeys(risks)) for where, risks in examined.items()}
 
 
 @contextmanager
-def risks_at(found: Examined, where: str) -> Iterator[list[Risk]]:
-    """Yields the list of risks for ``where``. An error of the block becomes one of them."""
-    risks = found.setdefault(where, [])
+def risks_at(examined: Examined, where: str) -> Iterator[list[Risk]]:
+    """Yields the list that collects the risks for ``where``. A bothends or database error in the block is added to it as a
+    risk."""
+    risks = examined.setdefault(where, [])
     try:
         yield risks
     except BothendsError as error:
@@ -94,12 +99,12 @@ def risks_at(found: Examined, where: str) -> Iterator[list[Risk]]:
     except Exception as error:
         if fault_of(error) is None:
             raise
-        denied, said = sqlstate_of(error) == "42501", text_of(error).partition("\n")[0]
+        denied, first_line = sqlstate_of(error) == "42501", text_of(error).partition("\n")[0]
         risks.append(
             Risk(
                 "error",
                 "unusable",
-                f"{'denied' if denied else 'a question failed'}: {said}",
+                f"{'denied' if denied else 'a question failed'}: {first_line}",
                 "`bothends schema sql --grants relay=ROLE` prints the rights that a role needs"
                 if denied
                 else "check the server",
@@ -116,24 +121,24 @@ def _database_of(app: App, service: Service) -> tuple[str | None, str]:
     return app.settings[service.name].database_url, service.schema
 
 
-def _of_database(database: Database) -> Iterator[Risk]:
+def _database_risks(database: Database) -> Iterator[Risk]:
     yield from database.store.risks(database.connection)
-    found = schema.shape(database.store, connection=database.connection)
-    if (problem := found.problem()) and (found.start != found.latest or not found.faults):
+    shape = schema.shape(database.store, connection=database.connection)
+    if (problem := shape.problem()) and (shape.start != shape.latest or not shape.faults):
         yield _error("schema-version", ConfigError(f"the database {problem}"))
         return
-    if found.version > found.latest:  # a later release may have replaced indexes and triggers
+    if shape.version > shape.latest:  # a later release may have replaced indexes and triggers
         yield Risk(
             "warning",
             "schema-version",
-            f"the tables have version {found.version}, and bothends knows {found.latest}",
+            f"the tables have version {shape.version}, and bothends knows {shape.latest}",
             "upgrade bothends; until then it runs on them, but cannot check them for changes",
         )
         return
     changes = database.ask(drift.missing(database.store.admin))
     for line in changes:
         yield Risk("error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements")
-    # A restore of only the data, or a time without the triggers, parts dead letters and their counts.
+    # The counts no longer match the dead letters after a data-only restore, or after the triggers were missing for a while.
     if not changes and database.ask(dead_letter_counts.are_wrong(database.store.admin)):
         yield Risk(
             "error",
@@ -147,7 +152,7 @@ def _reads_avro(consumer: Consumer) -> bool:
     return any(event.codec == "avro" for handler in consumer.handlers.values() for event in chain(handler.event, "up"))
 
 
-def _of_registry(registry: Registry) -> Iterator[Risk]:
+def _registry_risks(registry: Registry) -> Iterator[Risk]:
     try:
         registry.ping()
     except RegistryError as error:
@@ -157,8 +162,10 @@ def _of_registry(registry: Registry) -> Iterator[Risk]:
 def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
     state = broker.topic(topic)
     if state.state == "missing":
-        so = ", so outbox_keep= cannot send its manifests, and nothing is verified" if topic.endswith(manifests.SUFFIX) else ""
-        yield Risk("error", "topic", f"it does not exist{so}", "run `bothends topics create`")
+        consequence = (
+            ", so outbox_keep= cannot send its manifests, and nothing is verified" if topic.endswith(manifests.SUFFIX) else ""
+        )
+        yield Risk("error", "topic", f"it does not exist{consequence}", "run `bothends topics create`")
     elif state.state != "ok":
         yield Risk("error", "topic", f"it cannot be used: {state.detail}", "check its brokers and your access rights")
     elif queue_of(topic) is None:
@@ -173,11 +180,11 @@ def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
         yield from broker.risks(topic)
 
 
-def _of_manifest_queues(console: Console, consumer: Consumer) -> Iterator[Risk]:
-    for own in queues.manifest_queues(console, consumer.service.name):
-        if own.consumer is consumer and ((state := own.queues.state(own.group, own.topic)) is None or state.broken):
-            what = f"it has no queue for {own.topic}" if state is None else f"{state.name} is broken ({state.broken})"
-            # Its events still arrive, and another application may have turned the manifests on.
+def _manifest_queue_risks(console: Console, consumer: Consumer) -> Iterator[Risk]:
+    for queue in queues.manifest_queues(console, consumer.service.name):
+        if queue.consumer is consumer and ((state := queue.queues.state(queue.group, queue.topic)) is None or state.broken):
+            what = f"it has no queue for {queue.topic}" if state is None else f"{state.name} is broken ({state.broken})"
+            # Only a warning: the consumer's events still arrive, and another application may have turned the manifests on.
             yield Risk(
                 "warning",
                 "manifest-queue",
@@ -186,12 +193,13 @@ def _of_manifest_queues(console: Console, consumer: Consumer) -> Iterator[Risk]:
             )
 
 
-def _of_stops(consumer: Consumer, stop_timeout_s: float) -> Iterator[Risk]:
-    """A default says nothing about how long a handler takes."""
+def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[Risk]:
+    """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. Default timeouts are
+    ignored, since they say nothing about how long a handler takes."""
     default_s = signature(Service.consumer if consumer.schedule is None else Service.job).parameters["timeout_s"].default
     has_effects = any(handler.effects for handler in consumer.handlers.values())
     tasks = [variant for handler in consumer.handlers.values() for variant in handler.variants]
-    longest_s = max((one.timeout_s or 0.0 for one in tasks if one.effects and one.timeout_s != TASK_TIMEOUT_S), default=0.0)
+    longest_s = max((task.timeout_s or 0.0 for task in tasks if task.effects and task.timeout_s != TASK_TIMEOUT_S), default=0.0)
     if longest_s > stop_timeout_s:
         yield Risk(
             "warning",
@@ -210,7 +218,7 @@ def _of_stops(consumer: Consumer, stop_timeout_s: float) -> Iterator[Risk]:
         )
 
 
-def _of_consumer(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:
+def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:
     if not consumer.handlers:
         yield Risk("error", "no-handler", "it has no handler", "name the handlers' module in Service(..., include=[...])")
     for handler in consumer.handlers.values():

@@ -1,4 +1,4 @@
-"""Drops a consumer's parked messages that are not begun, one page in each transaction."""
+"""Drops a consumer's parked messages that have not begun to run, one page in each transaction."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ _Page = dict[StoredMessage, Delivery]
 
 @dataclass
 class Report:
-    """What a pass has dropped and left, or would. ``listed`` has the first ``LISTED_MAX`` messages for each reason."""
+    """Counts the parked messages that were dropped and left, or would be in a dry run. ``listed`` has the first ``LISTED_MAX``
+    messages that were left for each reason."""
 
     dropped: int = 0
     answered: int = 0
@@ -51,7 +52,8 @@ class Report:
 
 
 class Drop:
-    """Works on the messages that are parked when it is created. Raises Refused for a consumer whose messages are answers."""
+    """Drops the messages that are parked at a consumer when this object is created, optionally only those with one limit or
+    circuit ``value``. Raises OperatorCommandRefused for a consumer that receives replies, which must not be lost."""
 
     def __init__(self, database: Database, name: str, receiver: Receiver | None, value: str | None) -> None:
         if receiver is None:
@@ -65,7 +67,7 @@ class Drop:
         self._outbox = receiver.outbox
         self._digest = None if value is None else Use.of_value("", value, is_secret=True).digest
         self.matches = Counter[Use]()
-        """How many messages have the value, by the first limit that reads it. The dry run counts them."""
+        """The number of messages with the given value, by the first limit or circuit that uses it. Filled in by the dry run."""
         self._simulated: dict[Entity, int] = {}
         """The versions that entities would have reached in the dry run."""
         self.parked, self._last_position = database.ask(dropped_rows.extent(self._store.admin, self._row.id))
@@ -77,7 +79,8 @@ class Drop:
         return report
 
     def run(self, planned: Report, actor: Actor, advance: Callable[[int], object]) -> Report:
-        """Writes the audit row first, so that an interrupted command has one too."""
+        """Drops the messages, and returns the counts. Writes the audit row first, so that an interrupted command is audited
+        too."""
         labels = {use.label for use in self.matches}
         value = labels.pop() if len(labels) == 1 and all(labels) else f"sha256:{self._digest}"
         target = self._row.name if self._digest is None else f"value {value} of {self._row.name}"
@@ -89,47 +92,59 @@ class Drop:
         return report
 
     def _pages(self, advance: Callable[[int], object], matches: Counter[Use]) -> Iterator[_Page]:
-        """Decodes outside of any transaction, since that runs the application's code."""
+        """Yields the selected parked messages in pages. Decodes them outside of any transaction, since that runs the
+        application's code."""
         after = None
         while read := self._database.ask(self._read(after)):
             after = read[-1].stored
-            page = {one.stored: one for one in read if one.stored is not None and self._is_meant(one, matches)}
+            page = {
+                delivery.stored: delivery
+                for delivery in read
+                if delivery.stored is not None and self._is_selected(delivery, matches)
+            }
             if page:
                 yield page
             advance(len(read))
 
     def _read(self, after: StoredMessage | None) -> Steps[list[Delivery]]:
-        found = yield from dropped_rows.page(self._store.admin, self._row.id, after, self._last_position)
-        return [read_stored(self._consumer, stored) for stored in found]
+        rows = yield from dropped_rows.page(self._store.admin, self._row.id, after, self._last_position)
+        return [read_stored(self._consumer, stored) for stored in rows]
 
-    def _is_meant(self, delivery: Delivery, matches: Counter[Use]) -> bool:
-        """A message whose value cannot be read may be meant, and is listed."""
+    def _is_selected(self, delivery: Delivery, matches: Counter[Use]) -> bool:
+        """Returns whether a message has the value to drop. An undecodable message may have it, so it is selected and later
+        listed as left."""
         if self._digest is None or delivery.decoded is not DecodeResult.RUN:
             return True
         uses = [*find_uses(self._consumer, delivery), find_circuit_use(self._consumer, delivery)]
-        found = [use for use in uses if use is not None and use.digest == self._digest]
-        matches.update(found[:1])
-        return bool(found) or delivery.decoded is not DecodeResult.RUN
+        matching = [use for use in uses if use is not None and use.digest == self._digest]
+        matches.update(matching[:1])
+        return bool(matching) or delivery.decoded is not DecodeResult.RUN
 
     def _drop(self, page: _Page) -> Steps[dict[StoredMessage, str]]:
-        """Returns why messages were left."""
+        """Drops the page's messages, and sends a failure reply for each dropped request. Returns the reason for each message
+        that was left."""
         admin = self._store.admin
         heads = yield from dropped_rows.lock_idle_keys(admin, self._row.id, {stored.queue for stored in page})
-        idle = {stored: one for stored, one in page.items() if stored.queue in heads}
+        idle = {stored: delivery for stored, delivery in page.items() if stored.queue in heads}
         left = dict.fromkeys(page.keys() - idle.keys(), "busy") | (yield from self._decide(idle, is_dry=False))
         if dropped := [stored for stored in page if stored not in left]:
             yield from dropped_rows.delete(admin, self._row.id, dropped, heads)
         if requests := [stored for stored in dropped if self._is_request(page[stored])]:
             reply = partial(reply_row, reply=NOT_BEGUN_REPLY, now=rfc3339((yield from now_s(admin))))
             source, allowed = self._consumer.service.source, self._consumer.reply_to
-            rows = [reply(one.id, dict(page[one].record.headers), source=source, allowed=allowed) for one in requests]
+            rows = [
+                reply(request.id, dict(page[request].record.headers), source=source, allowed=allowed) for request in requests
+            ]
             if addressed := [row for row in rows if row is not None]:
                 yield from self._outbox.add(addressed)
         return left
 
     def _decide(self, page: _Page, *, is_dry: bool) -> Steps[dict[StoredMessage, str]]:
-        """Returns why messages must stay. The versions of the others count as handled, or later ones would wait for them."""
-        waiting = yield from dropped_rows.not_begun(self._store, self._row.id, [(one.id, one.position) for one in page])
+        """Returns the reason for each message that must not be dropped. Marks the entity versions of the other messages as
+        handled, since later versions would otherwise wait for them."""
+        waiting = yield from dropped_rows.not_begun(
+            self._store, self._row.id, [(stored.id, stored.position) for stored in page]
+        )
         has_order = self._consumer.sequenced and self._consumer.gap != "pass"
         left = {}
         for stored, delivery in page.items():
@@ -139,7 +154,11 @@ class Drop:
                 left[stored] = "undo"
             elif delivery.decoded is not DecodeResult.RUN and (has_order or self._digest is not None):
                 left[stored] = "unreadable"
-        versions = {stored: one.sequence for stored, one in page.items() if one.sequence is not None and stored not in left}
+        versions = {
+            stored: delivery.sequence
+            for stored, delivery in page.items()
+            if delivery.sequence is not None and stored not in left
+        }
         if has_order and versions:
             sequences = self._store.sequences
             before = yield from (sequences.read if is_dry else sequences.lock)(self._row.id, [e for e, _ in versions.values()])

@@ -1,4 +1,4 @@
-"""Asks a broker whether it still has the records that it has last confirmed to the relays of an outbox."""
+"""Checks whether a broker still has the last records that it confirmed to the relays of an outbox."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ __all__ = ["losses"]
 
 
 def losses(console: Console, service: Service, database: Database, unknown: list[HealthFinding]) -> list[Trouble]:
-    """Returns a trouble if a failover has lost events of the last seven days, or may have. Adds to ``unknown`` if the broker
-    does not tell."""
-    stored = [one for one in database.ask(receipts.stored(database.store.admin)) if one.age_s < KEPT_S]
+    """Returns a problem report if a broker failover has lost events in the last seven days, or may have. Adds a finding to
+    ``unknown`` if the broker cannot be asked."""
+    stored = [row for row in database.ask(receipts.stored(database.store.admin)) if row.age_s < KEPT_S]
     try:
         if not stored or not isinstance(broker := console.broker(service), GivesReceipts):
             return []
         console.answering_broker(service)
-        fates = [(one, broker.fate(one.receipt)) for one in stored]
+        fates = [(row, broker.fate(row.receipt)) for row in stored]
     except (ConfigError, PublishError) as error:
         unknown.append(unreachable(f"outbox {service.name}", f"it is unknown whether the broker has kept its events: {error}"))
         return []
-    lost = [one for one, fate in fates if fate == "lost"]
-    if not (found := lost or [one for one, fate in fates if fate == "kept" and not one.final]):
+    lost = [row for row, fate in fates if fate == "lost"]
+    if not (affected := lost or [row for row, fate in fates if fate == "kept" and not row.final]):
         return []
-    at = datetime.fromtimestamp(found[0].at_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    at = datetime.fromtimestamp(affected[0].at_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     what = (
         f"has lost the last events that were published before {at}"
         if lost

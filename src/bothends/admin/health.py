@@ -1,4 +1,4 @@
-"""Finds problems that need an operator now, each with its fix, in the numbers that ``status`` has read."""
+"""Finds the problems that need an operator now, each with its fix, in the result of ``status.read``."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ ALLOWS = (
 """The fix for each reason why a relay polls, by a part of the reason's text."""
 
 DUPLICATES_MIN, DUPLICATES_SHARE = 100, 0.1
-"""Fewer duplicates, or a smaller share of them, are normal."""
+"""Duplicates are reported only from this count and this share of the messages on. Fewer are normal."""
 _Duplicate = Literal["copies", "redelivered"]
 _DUPLICATES: tuple[tuple[_Duplicate, str, str], ...] = (
     (
@@ -73,15 +73,16 @@ class _Finding(NamedTuple):
     what: str
     fix: str
     kind: str = "other"
-    """A name that stays the same while the numbers in ``what`` change."""
+    """A stable name for the kind of problem, which stays the same while the numbers in ``what`` change."""
     since_s: float | None = None
-    """How many seconds ago it began, if that is known."""
+    """How many seconds ago the problem began, if that is known."""
     owner: str = ""
     runbook: str = ""
 
 
 class HealthFinding(_Finding):
-    """A problem, whose ``fix`` names commands as this project types them, also in JSON and in alerts."""
+    """A problem that needs an operator, with its fix. Commands in ``fix`` are rewritten to the form in which the user's project
+    runs them, also in JSON and in alerts."""
 
     def __new__(
         cls,
@@ -109,12 +110,13 @@ class HealthFinding(_Finding):
 
 def findings(numbers: AppStatus, hooks: StatusHooks) -> list[HealthFinding]:
     """Returns the findings about everything that ``status.read`` has read."""
-    found = []
+    results = []
     for outbox in numbers["outboxes"]:
-        found += of_outbox(f"outbox {outbox['name']}", outbox) if "error" not in outbox else []
+        if "error" not in outbox:
+            results += of_outbox(f"outbox {outbox['name']}", outbox)
     for consumer in numbers["consumers"]:
-        found += of_consumer(consumer, hooks.problems(consumer))
-    return found + [HealthFinding(**one) for one in (*numbers["left_behind"], *numbers["unknown"])]
+        results += of_consumer(consumer, hooks.problems(consumer))
+    return results + [HealthFinding(**finding) for finding in (*numbers["left_behind"], *numbers["unknown"])]
 
 
 def unreachable(where: str, what: str) -> HealthFinding:
@@ -122,19 +124,20 @@ def unreachable(where: str, what: str) -> HealthFinding:
     return HealthFinding(where, what, "see that it is up and that `bothends config` shows the right URL", "unreachable")
 
 
-def _with_troubles(name: str, status: OutboxNumbers | ConsumerNumbers, found: list[HealthFinding]) -> list[HealthFinding]:
-    """Puts first what workers or relays say themselves, unless a finding of that kind is there already."""
-    kinds = {one.kind for one in found}
-    return [HealthFinding(name, **trouble) for trouble in status["troubles"] if trouble["kind"] not in kinds] + found
+def _with_troubles(name: str, status: OutboxNumbers | ConsumerNumbers, results: list[HealthFinding]) -> list[HealthFinding]:
+    """Returns ``results``, preceded by the problems that workers or relays have reported themselves. Omits a reported problem
+    if a finding of the same kind exists."""
+    kinds = {finding.kind for finding in results}
+    return [HealthFinding(name, **trouble) for trouble in status["troubles"] if trouble["kind"] not in kinds] + results
 
 
 def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
     """Returns the findings about one outbox."""
-    found = []
+    results = []
     oldest = status["oldest_age_s"] or 0.0
     waiting = status["waiting"] + status["delayed_due"]
     if waiting and not status["relays"]:
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"{amount(waiting, 'event waits', 'events wait')} and no relay is alive",
@@ -144,14 +147,14 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
             )
         )
     elif oldest > WAITING_S:
-        found.append(
+        results.append(
             HealthFinding(
                 name, f"the oldest event has waited {oldest:.0f} s", "`bothends status` shows the topic", "outbox_late", oldest
             )
         )
     for relay in status["relays"]:
         if relay["state"] != "ok":
-            found.append(
+            results.append(
                 HealthFinding(
                     name,
                     f"relay {relay['name']} is {relay['state']}: {relay['detail']}",
@@ -160,11 +163,11 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                 )
             )
         if relay["wants"] in ("wal", "message") and relay["source"] == "poll":
-            found += _polls(name, relay)
+            results += _polls(name, relay)
     for slot in status["slots"]:
-        found += [one._replace(kind="slot") for one in _slot(name, slot, status["relays"])]
+        results += [finding._replace(kind="slot") for finding in _slot(name, slot, status["relays"])]
     for lost in status["slots_lost"]:
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"slot {lost['slot']} was lost ({lost['why']}): messages that were added between {lost['after']} and "
@@ -173,20 +176,20 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                 "slot_lost",
             )
         )
-    found += _of_topics(name, status)
-    return _with_troubles(name, status, found)
+    results += _of_topics(name, status)
+    return _with_troubles(name, status, results)
 
 
 def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
-    """Finds topics that take no events, and dead events."""
-    found = []
+    """Finds topics that do not accept events, and events that the relay has given up."""
+    results = []
     for topic in status["topics"]:
         if topic.get("unavailable"):
             why = next(
                 (f"takes no events: {relay['detail']}" for relay in status["relays"] if topic["topic"] in relay["detail"]),
                 "is missing, denied or without a leader",
             )
-            found.append(
+            results.append(
                 HealthFinding(
                     name,
                     f"topic {topic['topic']} {why}",
@@ -196,7 +199,7 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                 )
             )
         if topic["dead"]:
-            found.append(
+            results.append(
                 HealthFinding(
                     name,
                     f"{amount(topic['dead'], 'dead event')} of topic {topic['topic']}",
@@ -204,13 +207,13 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                     "dead_events",
                 )
             )
-    return found
+    return results
 
 
 def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
     """Finds a relay that should read the write-ahead log but polls the table.
 
-    It is no finding while another relay reads the log, did so a moment ago, or is the cause: that relay's own state says
+    Returns nothing if another relay reads the log, did so a moment ago, or is the cause, since that relay's own state shows
     what is wrong.
     """
     reason = relay["reason"]
@@ -233,8 +236,9 @@ def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
 
 
 def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[HealthFinding]:
-    """Finds a slot that the server is about to drop, or that retains log which none of the live ``relays`` reads."""
-    which = slot["slot"]
+    """Finds a replication slot that the server is about to drop, or that retains write-ahead log which none of the live
+    ``relays`` reads."""
+    slot_name = slot["slot"]
     retained = slot["retained_bytes"] or 0
     if slot["wal_status"] == "missing" or slot["temporary"]:
         return []  # a missing slot retains nothing; a temporary one ends with its relay
@@ -243,7 +247,7 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
         return [
             HealthFinding(
                 name,
-                f"slot {which} is unreserved: it holds back more than max_slot_wal_keep_size; the server lets go of it at "
+                f"slot {slot_name} is unreserved: it holds back more than max_slot_wal_keep_size; the server lets go of it at "
                 "its next checkpoint",
                 "see that a relay reads it: what it has read by then is not lost",
             )
@@ -252,12 +256,12 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
         return [
             HealthFinding(
                 name,
-                f"slot {which} is lost: it held back more than max_slot_wal_keep_size"
+                f"slot {slot_name} is lost: it held back more than max_slot_wal_keep_size"
                 + (", and the messages that were not read are gone" if messages else ""),
                 "see that a relay is alive: it makes a new slot, and what is in the table it finds there",
             )
         ]
-    drop = f"select pg_drop_replication_slot('{which}')" + (" (what was not read is lost then)" if messages else "")
+    drop = f"select pg_drop_replication_slot('{slot_name}')" + (" (what was not read is lost then)" if messages else "")
     if not relays:
         return (
             []
@@ -265,7 +269,7 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
             else [
                 HealthFinding(
                     name,
-                    f"no relay is alive, and slot {which} holds back {size(retained)} of the write-ahead log"
+                    f"no relay is alive, and slot {slot_name} holds back {size(retained)} of the write-ahead log"
                     + (", with the messages in it" if messages else ""),
                     f"start `bothends relay`; if none is to run any more: {drop}",
                 )
@@ -274,7 +278,7 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
     # Reported even if it retains little, since that only grows.
     if ("message" if messages else "wal") not in [relay["wants"] for relay in relays]:
         drops = "relay " + " or ".join(relay["name"] for relay in relays[:3]) + " drops it"
-        goes = (
+        remedy = (
             "start a relay with relay_source = message; what is added as a message waits until then"
             if messages
             else f"the table has everything, and {drops} when it holds back more than wal_budget_mb"
@@ -282,8 +286,8 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
         return [
             HealthFinding(
                 name,
-                f"no live relay reads slot {which}, which has {slot['carries']} and holds back {size(retained)} of the log",
-                f"{goes}; if none is to read it any more: {drop}",
+                f"no live relay reads slot {slot_name}, which has {slot['carries']} and holds back {size(retained)} of the log",
+                f"{remedy}; if none is to read it any more: {drop}",
             )
         ]
     return []
@@ -292,27 +296,34 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
 def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> list[HealthFinding]:
     """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
-    found = [
+    results = [
         *(_of_job(name, status) if "job" in status else _no_worker(name, status)),
         *_position_lost(name, status),
         *_shared(name, status),
         *_dead_and_blocked(name, status),
-        *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in (*outages.problems(status), *problems)),
+        *(
+            HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s)
+            for problem in (*outages.problems(status), *problems)
+        ),
         *_stalled(name, status),
-        *(HealthFinding(name, one.what, one.fix, one.kind, one.since_s) for one in find_stuck_lines(status)),
+        *(
+            HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s)
+            for problem in find_stuck_lines(status)
+        ),
         *_misspelt(name, status),
         *_duplicates(name, status["hours"]),
         *_not_consuming(name, status),
         *_topics_lost(name, status),
     ]
     return [
-        one._replace(owner=status["owner"], runbook=status.get("runbook") or "") for one in _with_troubles(name, status, found)
+        finding._replace(owner=status["owner"], runbook=status.get("runbook") or "")
+        for finding in _with_troubles(name, status, results)
     ]
 
 
 def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     """Finds messages that wait, or may wait, while no worker is alive."""
-    found = []
+    results = []
     waiting = (
         (status["lag"] or 0)
         + status.get("waiting", 0)
@@ -321,7 +332,7 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     if waiting and not status["worker_alive"]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]
-        found.append(
+        results.append(
             HealthFinding(name, f"{waits}, and it has never been started", "start `bothends work`", "no_worker")
             if seen_age_s is None
             else HealthFinding(
@@ -337,7 +348,7 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
             )
         )
     elif status.get("uncounted") and not status["worker_alive"]:
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 "no worker is alive, and the broker does not tell how many messages wait",
@@ -346,14 +357,14 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
                 status["worker_seen_age_s"],
             )
         )
-    return found
+    return results
 
 
 def _position_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds a position whose records the broker has deleted."""
-    found = []
+    """Finds a consumer whose position points to records that the broker has deleted."""
+    results = []
     if status.get("positions_lost"):
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"the broker no longer has its position in {', '.join(status['positions_lost'][:10])}: events may be lost",
@@ -361,14 +372,14 @@ def _position_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
                 "position_lost",
             )
         )
-    return found
+    return results
 
 
 def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds topics that were made anew in the last seven days."""
-    found = []
+    """Finds topics that were deleted and recreated in the last seven days."""
+    results = []
     for lost in status["topics_lost"]:
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
@@ -378,7 +389,7 @@ def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
                 "topic_lost",
             )
         )
-    return found
+    return results
 
 
 def _repair_of_loss(name: str, status: ConsumerStatus) -> str:
@@ -390,10 +401,10 @@ def _repair_of_loss(name: str, status: ConsumerStatus) -> str:
 
 
 def _shared(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds workers of several applications under one consumer's name."""
-    found = []
+    """Finds a consumer name that is used by the workers of several applications."""
+    results = []
     if len(status["applications"]) > 1:
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"workers with different handlers share its events, so each event reaches only one of them: "
@@ -402,15 +413,15 @@ def _shared(name: str, status: ConsumerStatus) -> list[HealthFinding]:
                 "consumer_shared",
             )
         )
-    return found
+    return results
 
 
 def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds dead letters that are not on hold, and keys that no retry will free."""
-    found = []
+    """Finds dead letters that are not on hold, and keys that are blocked by a dead letter or by an unknown event version."""
+    results = []
     if dead := status["dead"] - status["dead_on_hold"]:
         causes = status["fingerprints"] - status["fingerprints_on_hold"]
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"{amount(dead, 'dead letter')} of {amount(causes, 'cause')}",
@@ -420,7 +431,7 @@ def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
             )
         )
     if status["held_keys"]:
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"{amount(status['held_keys'], 'key is', 'keys are')} held behind a dead letter",
@@ -431,7 +442,7 @@ def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         )
     if status["schema_keys"]:
         waits = amount(status["schema_keys"], "key waits", "keys wait")
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"{waits} for a worker that knows a newer event version",
@@ -440,14 +451,14 @@ def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
                 status["key_ages_s"].get("schema"),
             )
         )
-    return found
+    return results
 
 
 def _not_consuming(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds a consumer that takes in nothing new, since it has parked too much or is paused."""
-    found = []
+    """Finds a consumer that fetches no new messages, because it is paused or has reached its limit of parked messages."""
+    results = []
     if status["parked_full"]:
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 "it takes in nothing new: the limit of parked messages is reached (parked_max, parked_max_mb)",
@@ -459,7 +470,7 @@ def _not_consuming(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     if status["paused"]:
         pause = status["pause"]
         why = f", by {pause['by']}: {pause['reason']}".removesuffix(": ") if pause else ""
-        found.append(
+        results.append(
             HealthFinding(
                 name,
                 f"the consumer is paused{why}",
@@ -468,11 +479,11 @@ def _not_consuming(name: str, status: ConsumerStatus) -> list[HealthFinding]:
                 pause["age_s"] if pause else None,
             )
         )
-    return found
+    return results
 
 
 def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds workers that are alive and get nowhere."""
+    """Finds a consumer whose workers are alive but make no progress."""
     error = status.get("stalled_by")
     since_s = status.get("stalled_s")
     if error:
@@ -547,8 +558,8 @@ def _of_job(name: str, status: ConsumerStatus) -> list[HealthFinding]:
 
 
 def _misspelt(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds a handler that has never had an event, while a type of nearly the same name is ignored. Ignored types alone are
-    no finding: a consumer may wait for one rare type of a shared topic."""
+    """Finds a probable typo: a handler has never received an event, while an event type of nearly the same name is ignored.
+    Ignored types alone are not reported, since a consumer may wait for one rare type of a shared topic."""
     never = status.get("never_received_types", ())
     return [
         HealthFinding(
@@ -564,31 +575,32 @@ def _misspelt(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     ]
 
 
-def _alike(one: str, other: str) -> bool:
-    """Returns whether two types differ only in case, punctuation, and one wrong, missing or swapped letter. Digits are
-    versions, not slips."""
-    one, other = ("".join(filter(str.isalnum, name.casefold())) for name in (one, other))
-    while one and one[0] == other[:1]:
-        one = one[1:]
-        other = other[1:]
-    while one and one[-1] == other[-1:]:
-        one = one[:-1]
-        other = other[:-1]
-    slip = max(len(one), len(other)) <= 1 or (len(one) == 2 and one == other[::-1])
-    return slip and not any(map(str.isdigit, one + other))
+def _alike(first: str, second: str) -> bool:
+    """Returns whether two event types differ only in case, punctuation, and one wrong, missing or swapped letter. A different
+    digit indicates another version, and does not count as a typo."""
+    first, second = ("".join(filter(str.isalnum, name.casefold())) for name in (first, second))
+    while first and first[0] == second[:1]:
+        first = first[1:]
+        second = second[1:]
+    while first and first[-1] == second[-1:]:
+        first = first[:-1]
+        second = second[:-1]
+    is_typo = max(len(first), len(second)) <= 1 or (len(first) == 2 and first == second[::-1])
+    return is_typo and not any(map(str.isdigit, first + second))
 
 
 def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthFinding]:
-    """Finds a high share of duplicates in the last two hours, if it is twice as high as before. Latest ``hours`` first."""
-    found = []
+    """Finds a high share of duplicates in the last two hours, if it is at least twice as high as before. ``hours`` is sorted
+    latest first."""
+    results = []
     recent = [hour for hour in hours if hour["hour"] >= hours[0]["hour"] - 1]
     before = hours[len(recent) :]
     for kind, what, fix in _DUPLICATES:
         count = sum(hour[kind] for hour in recent)
         share = _share(recent, kind)
         if count >= DUPLICATES_MIN and share >= DUPLICATES_SHARE and share >= 2 * _share(before, kind):
-            found.append(HealthFinding(name, f"{share:.0%} of the latest messages were duplicates: {what}", fix, kind))
-    return found
+            results.append(HealthFinding(name, f"{share:.0%} of the latest messages were duplicates: {what}", fix, kind))
+    return results
 
 
 def _share(hours: Sequence[HourCounts], kind: _Duplicate) -> float:

@@ -1,7 +1,8 @@
-"""Defines where a feature adds to the status, and to the findings, alerts and gauges that follow from it.
+"""Defines the hooks through which a feature adds to the status, and to the findings, alerts and gauges that are derived from
+it.
 
-Whatever reads or judges a whole status requires these hooks as an argument: without a feature's findings, ``health`` would be
-green by mistake. ``wiring.status_hooks`` returns those of the package.
+Every function that reads or evaluates a whole status requires these hooks as an argument: without a feature's findings,
+``health`` would wrongly report success. ``wiring.status_hooks`` returns the hooks of all built-in features.
 """
 
 from __future__ import annotations
@@ -17,41 +18,44 @@ __all__ = ["JoinedHooks", "Problem", "StatusHooks"]
 
 
 class Problem(NamedTuple):
-    """What a feature finds about one of a consumer's sources."""
+    """A problem that a feature has found at a consumer, such as missing events from one source, with its fix."""
 
     what: str
     fix: str
     kind: str
     since_s: float | None
     subject: str
-    """Tells the alert from others of this consumer and kind."""
+    """Distinguishes the problem's alert from others of the same consumer and kind."""
 
 
 class StatusHooks:
-    """Adds nothing; a feature overrides the hooks. They have no state, and any thread may call them."""
+    """Base class through which a feature adds to the status, health findings and gauges. By default the hooks add nothing. They
+    have no state, and any thread may call them."""
 
     def add_numbers(
         self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
     ) -> None:
-        """Fills in ``verified`` and ``not_verified``, and may remove from ``topics_lost``. Raises as ``Database.ask`` does."""
+        """Adds the feature's figures to a consumer's status: may fill in ``verified`` and ``not_verified``, and remove entries
+        from ``topics_lost``. Raises as ``AdminDatabase.ask`` does."""
 
     def add_troubles(
         self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
     ) -> dict[str, str]:
-        """Adds the ``troubles`` of consumers that show only beside the outboxes. Returns, by place, what could not be read."""
+        """Adds to each consumer's ``troubles`` the problems that only a comparison with the outboxes reveals. Returns the
+        errors of whatever could not be read, by location."""
         return {}
 
     def problems(self, consumer: ConsumerStatus) -> list[Problem]:
-        """Returns the problems in what ``add_numbers`` has added."""
+        """Returns the problems that show in the figures which ``add_numbers`` has added to a consumer's status."""
         return []
 
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
-        """Returns, by metric, the gauges for what ``add_numbers`` has added."""
+        """Returns gauge values, by metric name, for the figures which ``add_numbers`` has added to a consumer's status."""
         return {}
 
 
 class JoinedHooks(StatusHooks):
-    """Calls the hooks of several features, in their order."""
+    """Calls the status hooks of several features in order, and combines their results."""
 
     def __init__(self, *features: StatusHooks) -> None:
         self._features = features
@@ -59,16 +63,20 @@ class JoinedHooks(StatusHooks):
     def add_numbers(
         self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
     ) -> None:
-        for one in self._features:
-            one.add_numbers(consumer, database, declared, has_positions=has_positions)
+        for feature in self._features:
+            feature.add_numbers(consumer, database, declared, has_positions=has_positions)
 
     def add_troubles(
         self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
     ) -> dict[str, str]:
-        return {place: why for one in self._features for place, why in one.add_troubles(console, consumers, outboxes).items()}
+        return {
+            place: why
+            for feature in self._features
+            for place, why in feature.add_troubles(console, consumers, outboxes).items()
+        }
 
     def problems(self, consumer: ConsumerStatus) -> list[Problem]:
-        return [problem for one in self._features for problem in one.problems(consumer)]
+        return [problem for feature in self._features for problem in feature.problems(consumer)]
 
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
-        return {name: value for one in self._features for name, value in one.gauges(consumer).items()}
+        return {name: value for feature in self._features for name, value in feature.gauges(consumer).items()}

@@ -1,4 +1,4 @@
-"""Reads how far a job has come, for ``status`` and ``health``."""
+"""Reads the progress of a scheduled job, for ``status`` and ``health``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["job_status"]
 
 
 def job_status(admin: AdminSteps, name: str, schedule: Schedule) -> Steps[JobStatus]:
-    """Returns the planned times of the last successful run, of the open one, and of the next one."""
+    """Returns the planned times of a job's last successful run, of its unfinished run, and of its next run."""
     row = by_name((yield from recorded(admin.table)), name)
     number = 0 if row is None else row.id
     job = yield from SequenceSteps(admin).job(number)

@@ -1,4 +1,4 @@
-"""Lists, shows, retries, skips and replaces the waiting keys of a consumer. Those of the outbox are in ``outbox.py``."""
+"""Lists, shows, retries, skips and replaces the waiting keys of a consumer. ``outbox.py`` does that for the outbox's keys."""
 
 from __future__ import annotations
 
@@ -36,52 +36,52 @@ _STATES = {"retrying": "parked"}
 """Names of a key's states for ``--json``, where they differ from those in the table.
 
 ``parked``: its first message waits for its next try. ``held``: a dead letter blocks it, until an operator acts. ``schema``: it
-waits for a worker that knows a newer event version. In all three, the key's later messages are parked behind it.
-``gap``: one message waits alone for an earlier version of its entity. ``waiting``: it stands in a line, at no attempt.
+waits for a worker that knows a newer event version. In all three, the key's later messages are parked behind it. ``gap``: a
+single message waits for an earlier version of its entity. ``waiting``: it is in a wait queue, without using a retry.
 """
 
 
 def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: int = 100) -> Steps[list[dict[str, Any]]]:
-    """Returns the keys that wait, the longest waiting first, each with its number of messages (counted to 10,000). A message
-    that waits alone, as tasks do, has a ``type`` and a ``name``."""
+    """Returns a consumer's waiting keys, the longest waiting first, each with its number of messages (counted up to 10,000). A
+    message that waits without a key, as tasks do, has a ``type`` and a ``name``."""
     number = (yield from consumer_row(admin, consumer)).id
-    found = yield from key_rows.longest_waiting(admin, number, state=state, limit=limit, cap=COUNT_MAX)
+    entries = yield from key_rows.longest_waiting(admin, number, state=state, limit=limit, cap=COUNT_MAX)
     rows = [
         {
             "consumer": consumer,
-            "topic": one.topic,
-            "key": shown(one.key) if one.keyed else None,
-            "message_id": None if one.keyed else shown(one.key),
-            "type": one.type,
-            "name": one.name,
-            "state": _STATES.get(one.state, one.state),
-            "age_s": round(one.age_s, 1),
-            "next_at": None if one.state in ("held", "waiting") else one.next_at,
-            "waiting": at_least(one.waiting, one.waiting >= COUNT_MAX),
+            "topic": entry.topic,
+            "key": shown(entry.key) if entry.keyed else None,
+            "message_id": None if entry.keyed else shown(entry.key),
+            "type": entry.type,
+            "name": entry.name,
+            "state": _STATES.get(entry.state, entry.state),
+            "age_s": round(entry.age_s, 1),
+            "next_at": None if entry.state in ("held", "waiting") else entry.next_at,
+            "waiting": at_least(entry.waiting, entry.waiting >= COUNT_MAX),
         }
-        for one in found
+        for entry in entries
     ]
     return [with_capped(row) for row in rows]
 
 
 class _Waiting(NamedTuple):
-    """One waiting key."""
+    """A key whose messages are parked at a consumer, with its state."""
 
     queue: Queue
     state: str
     held_by: list[int]
-    """The open dead letters that hold it, the earliest first."""
+    """The ids of the open dead letters that block the key, the earliest first."""
 
 
 def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, *, lock: bool = True) -> Steps[_Waiting]:
     number = (yield from consumer_row(admin, consumer)).id
-    found = yield from key_rows.find(admin, number, queue_key(key), topic, lock=lock)
-    if not found:
+    matches = yield from key_rows.find(admin, number, queue_key(key), topic, lock=lock)
+    if not matches:
         raise NotThere(f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows them")
-    if len(found) > 1:
-        topics = ", ".join(sorted({one.queue.topic for one in found}))
+    if len(matches) > 1:
+        topics = ", ".join(sorted({match.queue.topic for match in matches}))
         raise Refused(f"key {shown(key)!r} waits in several topics ({topics}); say which with --topic")
-    [(queue, state)] = found
+    [(queue, state)] = matches
     return _Waiting(queue, state, (yield from dead_letter_rows.holding(admin, queue)) if state == "held" else [])
 
 
@@ -95,46 +95,47 @@ def show(
     lock: bool = False,
 ) -> Steps[dict[str, Any]]:
     """Returns one key: its first ``limit`` messages, how many are ``parked``, and the open dead letters that hold it."""
-    found = yield from _find(admin, consumer, key, topic, lock=lock)
-    waiting = yield from key_rows.parked(admin, found.queue, limit)
-    count = yield from key_rows.count_parked(admin, found.queue)
+    waiting_key = yield from _find(admin, consumer, key, topic, lock=lock)
+    waiting = yield from key_rows.parked(admin, waiting_key.queue, limit)
+    count = yield from key_rows.count_parked(admin, waiting_key.queue)
     row = {
         "consumer": consumer,
-        "topic": found.queue.topic,
+        "topic": waiting_key.queue.topic,
         "key": shown(key),
-        "state": _STATES.get(found.state, found.state),
+        "state": _STATES.get(waiting_key.state, waiting_key.state),
         "waiting": waiting,
         "parked": count,
-        "dead_letters": found.held_by,
+        "dead_letters": waiting_key.held_by,
     }
     return with_capped(row)
 
 
 def retry(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: str | None = None) -> Steps[str]:
     """Makes the key's first message due now. If a dead letter holds the key, that dead letter is redriven."""
-    found = yield from _find(admin, consumer, key, topic)
-    redriven = next(iter(found.held_by), None)
+    waiting_key = yield from _find(admin, consumer, key, topic)
+    redriven = next(iter(waiting_key.held_by), None)
     if redriven is not None:
         yield from redrive(admin, redriven, actor)
-    yield from key_rows.go_on(admin, found.queue)
+    yield from key_rows.go_on(admin, waiting_key.queue)
     yield from outage_rows.probe_with(
-        admin, found.queue.consumer, OrderingKey(found.queue.topic, found.queue.keyed, queue_key(key))
+        admin, waiting_key.queue.consumer, OrderingKey(waiting_key.queue.topic, waiting_key.queue.keyed, queue_key(key))
     )
     yield from audit(
-        admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {"topic": found.queue.topic, "redriven": redriven}
+        admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {"topic": waiting_key.queue.topic, "redriven": redriven}
     )
     return "due now" if redriven is None else f"dead letter {redriven} redriven, due now"
 
 
 class Receiver(NamedTuple):
-    """A consumer as the code declares it, and where its workers add their replies."""
+    """A declared consumer, with the outbox through which replies to its requests are sent."""
 
     declared: Consumer
     outbox: OutboxSteps
 
 
 def receiver_of(console: Console, consumer: str) -> Receiver | None:
-    """Returns what ``skip`` needs to answer a request. None if the application does not declare the consumer."""
+    """Returns the consumer's declaration and reply outbox, which ``skip`` needs to answer a request. Returns None if the
+    application does not declare the consumer."""
     if (declared := console.declared(consumer)) is None:
         return None
     store = console.database(declared.service).store
@@ -143,7 +144,8 @@ def receiver_of(console: Console, consumer: str) -> Receiver | None:
 
 
 def later_versions(declared: Consumer | None) -> str:
-    """Returns what an operator must know who gives up a message of this consumer. Empty unless it keeps versions in order."""
+    """Returns a warning that later entity versions stay blocked if a message of this consumer is given up. Returns "" unless
+    the consumer keeps versions in order."""
     if declared is None or not declared.sequenced or declared.gap == "pass":
         return ""
     return "later versions of its entity do not run until it is redriven, or given up with `bothends keys advance`"
@@ -152,45 +154,46 @@ def later_versions(declared: Consumer | None) -> str:
 def skip(
     admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: str | None = None, receiver: Receiver | None = None
 ) -> Steps[str]:
-    """Turns the key's failed first message into a dead letter (reason ``skipped``), and lets the key go on.
+    """Turns the key's failed first message into a dead letter (reason ``skipped``), and unblocks the key.
 
-    If a dead letter already holds the key, the key just goes on. A first message that has not failed stays, so skipping
-    twice skips only one. The caller of a request gets its failure, as from a worker that gives it up.
+    If a dead letter already holds the key, the key is only unblocked. A first message that has not failed stays, so skipping
+    twice skips only one message. If the message is a request, its caller gets a failure reply, as when a worker gives it up.
     """
-    found = yield from _find(admin, consumer, key, topic)
+    waiting_key = yield from _find(admin, consumer, key, topic)
     moved: int | None = None
-    said = ["the key goes on", later_versions(receiver and receiver.declared)]
-    if found.held_by:
-        yield from dead_letter_rows.mark_skipped(admin, found.held_by)
+    output = ["the key goes on", later_versions(receiver and receiver.declared)]
+    if waiting_key.held_by:
+        yield from dead_letter_rows.mark_skipped(admin, waiting_key.held_by)
     else:
-        head = yield from key_rows.lock_head(admin, found.queue)
-        crashed = [] if head is None else (yield from crashed_with(admin, found.queue.consumer, head.source, head.id))
-        if found.state in ("retrying", "waiting") and (head is None or not (head.failures or crashed)):
+        head = yield from key_rows.lock_head(admin, waiting_key.queue)
+        crashed = [] if head is None else (yield from crashed_with(admin, waiting_key.queue.consumer, head.source, head.id))
+        if waiting_key.state in ("retrying", "waiting") and (head is None or not (head.failures or crashed)):
             drop = f"; to give up messages that only wait, run `bothends consumers drop {consumer}`"
-            # A retrying key is usually one that another operator has just skipped.
-            return "its first message has not failed, so nothing was skipped" + (drop if found.state == "waiting" else "")
+            # If the key is retrying, another operator has usually just skipped its failed message.
+            return "its first message has not failed, so nothing was skipped" + (drop if waiting_key.state == "waiting" else "")
         if head is not None:
-            yield from key_rows.end_lease(admin, found.queue)
-            yield from key_rows.void_markers(admin, crashed)  # or a redrive would be charged with these crashes
-            moved = yield from _give_up(admin, found.queue, head)
-            said = [
+            yield from key_rows.end_lease(admin, waiting_key.queue)
+            yield from key_rows.void_markers(admin, crashed)  # Otherwise these crashes would count against a redrive.
+            moved = yield from _give_up(admin, waiting_key.queue, head)
+            output = [
                 f"its first message is dead letter {moved} now",
                 (yield from answer(admin, moved, receiver, _SKIPPED)),
-                *said,
+                *output,
             ]
-    yield from key_rows.go_on(admin, found.queue)
+    yield from key_rows.go_on(admin, waiting_key.queue)
     yield from audit(
         admin,
         actor,
         "keys skip",
         f"key {shown(key)} of {consumer}",
-        {"topic": found.queue.topic, "dead_letter": moved, "held_by": found.held_by},
+        {"topic": waiting_key.queue.topic, "dead_letter": moved, "held_by": waiting_key.held_by},
     )
-    return "; ".join(filter(None, said))
+    return "; ".join(filter(None, output))
 
 
 def answer(admin: AdminSteps, letter: int, receiver: Receiver | None, reply: Reply) -> Steps[str]:
-    """Adds the reply to a dead letter that is a request, and says so."""
+    """Sends ``reply`` to the caller if the dead letter is a request. Returns a sentence for the operator about the outcome, or
+    "" if no reply is expected."""
     id_, type_, pairs, now = yield from dead_letter_rows.envelope_of(admin, letter)
     if REPLY_TO not in (headers := dict(pairs)):
         return ""
@@ -207,7 +210,8 @@ def answer(admin: AdminSteps, letter: int, receiver: Receiver | None, reply: Rep
 
 
 def _give_up(admin: AdminSteps, queue: Queue, head: Head) -> Steps[int]:
-    """Makes the first message of a key a dead letter, and returns its number. That of a redriven message opens again."""
+    """Turns the first message of a key into a dead letter, and returns its number. For a redriven message, reopens the existing
+    dead letter."""
     letter = head.dead_letter
     if letter is not None:
         yield from dead_letter_rows.reopen_skipped(admin, letter)
@@ -219,11 +223,11 @@ def _give_up(admin: AdminSteps, queue: Queue, head: Head) -> Steps[int]:
 
 
 def record_of_head(admin: AdminSteps, consumer: str, key: bytes, *, topic: str | None = None) -> Steps[Record | None]:
-    """Returns the key's first record, to which ``replace`` gives another body. None if no message waits."""
-    found = yield from _find(admin, consumer, key, topic)
-    if found.held_by:
-        return (yield from record_of(admin, found.held_by[0]))[1]
-    return (yield from key_rows.head_record(admin, found.queue))
+    """Returns the record of the key's first message, whose body ``replace`` would change. Returns None if no message waits."""
+    waiting_key = yield from _find(admin, consumer, key, topic)
+    if waiting_key.held_by:
+        return (yield from record_of(admin, waiting_key.held_by[0]))[1]
+    return (yield from key_rows.head_record(admin, waiting_key.queue))
 
 
 def replace(
@@ -233,24 +237,24 @@ def replace(
 
     If a dead letter holds the key, that dead letter is edited and redriven.
     """
-    found = yield from _find(admin, consumer, key, topic)
-    if found.held_by:
-        yield from edit(admin, found.held_by[0], body, actor)
-        yield from redrive(admin, found.held_by[0], actor)
-        return f"dead letter {found.held_by[0]} edited and redriven"
-    head = yield from key_rows.lock_head(admin, found.queue)
+    waiting_key = yield from _find(admin, consumer, key, topic)
+    if waiting_key.held_by:
+        yield from edit(admin, waiting_key.held_by[0], body, actor)
+        yield from redrive(admin, waiting_key.held_by[0], actor)
+        return f"dead letter {waiting_key.held_by[0]} edited and redriven"
+    head = yield from key_rows.lock_head(admin, waiting_key.queue)
     if head is None:
         raise Refused(f"nothing waits behind key {shown(key)!r}; `bothends keys retry` lets it go on")
-    yield from key_rows.replace_body(admin, found.queue, head.position, body)
-    yield from key_rows.end_lease(admin, found.queue)
-    yield from key_rows.go_on(admin, found.queue)
+    yield from key_rows.replace_body(admin, waiting_key.queue, head.position, body)
+    yield from key_rows.end_lease(admin, waiting_key.queue)
+    yield from key_rows.go_on(admin, waiting_key.queue)
     yield from audit(
         admin,
         actor,
         "keys replace",
         f"key {shown(key)} of {consumer}",
         {
-            "topic": found.queue.topic,
+            "topic": waiting_key.queue.topic,
             "message_id": head.id,
             "source": head.source,
             "hash": bytes(head.hash).hex(),
@@ -261,10 +265,10 @@ def replace(
 
 
 def advance(admin: AdminSteps, consumer: str, key: bytes, version: int, actor: Actor, *, topic: str | None) -> Steps[int]:
-    """Counts an entity's versions up to ``version`` as handled. Returns the version that it had reached."""
+    """Marks an entity's versions up to ``version`` as handled. Returns the version that it had reached before."""
     row = yield from consumer_row(admin, consumer)
     sequences = SequenceSteps(admin)
-    topics = [one for one in row.topics if topic in (None, one)]
+    topics = [name for name in row.topics if topic in (None, name)]
     if len(topics) != 1:
         raise Refused(f"{consumer} reads {', '.join(row.topics) or 'no topic'}; give one of its topics with --topic")
     entity = Entity(topics[0], queue_key(key).decode(errors="replace"))

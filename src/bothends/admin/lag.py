@@ -29,13 +29,14 @@ __all__ = ["abandoned", "add_from_broker"]
 
 _LOOKED_MAX = 3
 _YOUNG_S = 10.0
-"""Seconds of waiting below which the broker is not asked for a retention."""
+"""The broker is asked for a topic's retention only if its next record has waited longer than this many seconds."""
 
 
 def add_from_broker(
     consumer: ConsumerStatus, declared: Consumer | None, database: Database, broker: Broker, unknown: list[HealthFinding]
 ) -> None:
-    """Adds the lag of a consumer with topics, and what follows from it. Adds to ``unknown`` what the broker does not tell."""
+    """Adds the lag, and the figures derived from it, to the status of a consumer with topics. Adds a finding to ``unknown`` for
+    whatever the broker cannot report."""
     add = _add_lag if broker.features.positions else _add_backlog
     add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
     if declared is None:
@@ -45,7 +46,8 @@ def add_from_broker(
 
 
 def _advise_forgetting(consumer: ConsumerStatus) -> None:
-    """No command of this application creates the topics and queues of a consumer that it does not declare."""
+    """For a consumer that this application does not declare, replaces the fix for an unavailable topic with the advice to
+    forget the consumer. No command of this application would create its topics and queues."""
     for trouble in consumer["troubles"]:
         if trouble["kind"] == "topic_unavailable":
             trouble["fix"] = (
@@ -69,14 +71,20 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
     started = consumer["worker_seen_age_s"] is not None
     try:
         partitions = broker.lag(consumer["group"], consumer["topics"])
-        gaps = [gap for topic in consumer["topics"] if (gap := _left_out(broker, topic, partitions, needed=started))]
+        gaps = [
+            gap
+            for topic in consumer["topics"]
+            if (gap := _describe_missing_partitions(broker, topic, partitions, needed=started))
+        ]
     except BothendsError as error:
         unknown.append(unreachable(name, f"the lag is unknown: {error}"))
         return
     # A worker reports a lost position itself, but only once it fetches.
     fetches = consumer["worker_alive"] and not (consumer["waiting"] or consumer["parked_full"] or consumer["paused"])
     consumer["positions_lost"] = [
-        f"{one.topic}[{one.partition}]" for one in partitions if one.position >= 0 and not one.has(one.position) and not fetches
+        f"{partition.topic}[{partition.partition}]"
+        for partition in partitions
+        if partition.position >= 0 and not partition.has(partition.position) and not fetches
     ]
     if gaps:
         trouble = Trouble(
@@ -87,12 +95,12 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
         )
         consumer["troubles"].append(troubles.as_json(trouble))
         return
-    lags = [(one.topic, one.unread) for one in partitions]
+    lags = [(partition.topic, partition.unread) for partition in partitions]
     consumer["lag"] = sum(lag for _, lag in lags)
     # How many workers can share the lag: a partition has one reader, a queue any number.
     consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
     try:
-        _add_pace(
+        _add_drain_time_and_stall(
             consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=not any(map(queue_of, consumer["topics"]))
         )
         consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, partitions))
@@ -101,9 +109,9 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
 
 
 def _expiring_topics(broker: Broker, partitions: Sequence[Lag]) -> Iterator[Trouble]:
-    """Finds the topics whose next record has used half of its retention. Raises PublishError and PositionLost."""
-    for topic in sorted({one.topic for one in partitions if one.unread}):
-        if (age_s := _waited_s(broker, [one for one in partitions if one.topic == topic])) > _YOUNG_S:
+    """Finds the topics whose next unread record has used half of its retention. Raises PublishError and PositionLost."""
+    for topic in sorted({partition.topic for partition in partitions if partition.unread}):
+        if (age_s := _waited_s(broker, [partition for partition in partitions if partition.topic == topic])) > _YOUNG_S:
             window = broker.window(topic)
             if trouble := backlog_old(f"topic {topic}", age_s, window.keep_s or window.segment_s or None):
                 yield trouble
@@ -116,12 +124,15 @@ def _add_backlog(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthF
         unknown.append(unreachable(consumer["consumer"], f"the lag is unknown: {error}"))
         return
     if consumer["lag"] is not None or consumer.get("uncounted"):
-        _add_pace(consumer, patience_s, lambda: oldest_s, has_ages=consumer["lag"] == 0)
+        _add_drain_time_and_stall(consumer, patience_s, lambda: oldest_s, has_ages=consumer["lag"] == 0)
 
 
-def _add_pace(consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[], float], *, has_ages: bool) -> None:
-    """Adds when the backlog will be done. Finds workers that have had their time and handled nothing; the time runs from the
-    first of a series of starts. Without ``has_ages``, messages may wait of which ``oldest_s`` knows nothing."""
+def _add_drain_time_and_stall(
+    consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[], float], *, has_ages: bool
+) -> None:
+    """Adds the estimated time to drain the backlog. Marks the consumer as stalled if its workers have handled nothing for
+    ``patience_s``, measured from the first of a series of restarts. If ``has_ages`` is false, messages may be waiting that
+    ``oldest_s`` does not cover."""
     # Without a live worker, the recent rate does not predict when the backlog will be done.
     rate = consumer["processed_per_s"] if consumer["worker_alive"] else 0.0
     if consumer["lag"] is not None:
@@ -130,7 +141,8 @@ def _add_pace(consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[]
         return
     starts = troubles.series(consumer["start_ages_s"], patience_s)
     progress_s = math.inf if consumer["progress_age_s"] is None else consumer["progress_age_s"]
-    still_s = starts[-1] if 0 < len(starts) < SEEN_MAX else progress_s  # of a longer series the first start is forgotten
+    # The first start of a longer series is no longer stored.
+    still_s = starts[-1] if 0 < len(starts) < SEEN_MAX else progress_s
     if still_s <= patience_s:
         return
     restarts = len(starts) >= troubles.STARTS_MIN and starts[0] <= troubles.RECENT_S
@@ -143,26 +155,26 @@ def _add_pace(consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[]
         consumer["stalled_starts"] = len(starts) if restarts else None
 
 
-def _left_out(broker: Broker, topic: str, partitions: Sequence[Lag], *, needed: bool) -> str | None:
-    """Says what the broker has left out of its answer about a topic or queue. One that is not ``needed`` yet may be missing:
-    nothing waits in it, and the first start may create it."""
-    answered = sum(one.topic == topic for one in partitions)
+def _describe_missing_partitions(broker: Broker, topic: str, partitions: Sequence[Lag], *, needed: bool) -> str | None:
+    """Describes what is missing from the broker's lag report for a topic or queue, or returns None. A topic that is not
+    ``needed`` yet may be absent: nothing waits in it, and the consumer's first start may create it."""
+    answered = sum(partition.topic == topic for partition in partitions)
     if (queue := queue_of(topic)) is not None:
         return None if answered or not needed else f"queue {queue} is missing"
-    found = broker.topic(topic)
-    if answered >= max(1, found.partitions) or (found.state == "missing" and not needed):
+    state = broker.topic(topic)
+    if answered >= max(1, state.partitions) or (state.state == "missing" and not needed):
         return None
     why = {"missing": "is missing", "denied": "is denied", "no_leader": "has a partition without a leader"}
-    return f"topic {topic} " + why.get(found.state, f"has an answer for {answered} of its {found.partitions} partitions")
+    return f"topic {topic} " + why.get(state.state, f"has an answer for {answered} of its {state.partitions} partitions")
 
 
 def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
-    """Returns the age of the oldest next record in the partitions with the most lag. Lag alone says too little: it may be a
-    record that has just come, or the marker of a Kafka transaction."""
+    """Returns the age of the oldest unread record in the partitions with the most lag. The lag alone does not show a delay: it
+    may be a record that has just arrived, or the marker of a Kafka transaction."""
     behind = sorted(
-        (-one.unread, one.topic, one.partition, max(one.position, one.low))
-        for one in partitions
-        if one.unread and queue_of(one.topic) is None
+        (-partition.unread, partition.topic, partition.partition, max(partition.position, partition.low))
+        for partition in partitions
+        if partition.unread and queue_of(partition.topic) is None
     )
     records = [
         record
@@ -174,10 +186,10 @@ def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
 
 def abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthFinding]) -> dict[str, int]:
     """Returns consumer groups that belong to no consumer of the application, but keep the broker from removing records."""
-    found: dict[str, int] = {}
+    records_by_group: dict[str, int] = {}
     for broker in dict.fromkeys(brokers):
         try:
-            found |= broker.abandoned()
+            records_by_group |= broker.abandoned()
         except PublishError as error:
             unknown.append(unreachable("abandoned groups", str(error)))
-    return {group: records for group, records in found.items() if group not in declared}
+    return {group: records for group, records in records_by_group.items() if group not in declared}

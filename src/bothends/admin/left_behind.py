@@ -1,5 +1,5 @@
-"""Finds dead and parked messages that no application may report: their consumer belongs to no service of this one, and has no
-live worker."""
+"""Finds dead letters and parked messages that might otherwise go unreported: their consumer belongs to no service of this
+application, and has no live worker."""
 
 from __future__ import annotations
 
@@ -21,17 +21,19 @@ __all__ = ["is_replaced", "left_behind"]
 
 _Successor = Literal["declared", "started"]
 _SIDE_BY_SIDE_S = 86_400.0
-"""Two consumers that have run side by side for longer are not one that was renamed."""
+"""If two consumers have run side by side for more seconds than this, neither is taken for the renamed successor of the
+other."""
 
 
 def left_behind(
     admin: AdminSteps, others: Sequence[Recorded], declared: Mapping[Consumer, Recorded | None]
 ) -> Steps[tuple[list[HealthFinding], list[HealthFinding]]]:
-    """Returns findings and warnings about the consumers ``others``. One that looks like a ``declared`` consumer under another
-    service or group prefix is a finding. The rest may be another application's, and are warnings."""
+    """Returns findings and warnings about those consumers in ``others`` that have messages left but no live worker. A consumer
+    that looks like a ``declared`` one under another service or group prefix gives a finding. The rest may belong to another
+    application, and give warnings."""
     findings = list[HealthFinding]()
     warnings = list[HealthFinding]()
-    by_id = {one.id: one for one in others}
+    by_id = {record.id: record for record in others}
     if not others:
         return findings, warnings
     for number, owner, age_s, started_s in (yield from consumer_counts.idle(admin, by_id)):
@@ -66,13 +68,14 @@ def is_replaced(admin: AdminSteps, row: Recorded, declared: Mapping[Consumer, Re
 def _successor(
     admin: AdminSteps, row: Recorded, declared: Mapping[Consumer, Recorded | None], started_s: float, seen_s: float
 ) -> Steps[_Successor | None]:
-    """Returns how far the consumer is that may have taken the place of ``row``, which has these ages."""
-    namesakes = [ours for one, ours in declared.items() if _is_namesake(row, one)]
-    for ours in sorted(namesakes, key=bool):
-        if ours is None:
+    """Looks for a consumer that may have replaced ``row``, and returns whether it is only "declared" or has "started". Returns
+    None if there is none. ``started_s`` and ``seen_s`` are the seconds since ``row`` first started and last had a worker."""
+    namesakes = [record for consumer, record in declared.items() if _is_namesake(row, consumer)]
+    for record in sorted(namesakes, key=bool):
+        if record is None:
             return "declared"
-        ours_s = yield from consumer_counts.started_age_s(admin, ours.id)
-        if min(started_s, ours_s) - seen_s <= _SIDE_BY_SIDE_S:
+        record_started_s = yield from consumer_counts.started_age_s(admin, record.id)
+        if min(started_s, record_started_s) - seen_s <= _SIDE_BY_SIDE_S:
             return "started"
     return None
 

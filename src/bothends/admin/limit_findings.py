@@ -1,4 +1,4 @@
-"""Finds lines that do not move. Waiting for a limit is no finding by itself."""
+"""Finds wait queues of limits that make no progress. Waiting for a limit is not a problem by itself."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ __all__ = ["find_stuck_lines"]
 
 
 def find_stuck_lines(status: ConsumerStatus) -> list[Problem]:
-    """A consumer without a worker has a finding of its own."""
+    """Returns a problem for each limit whose wait queue is stuck. Returns none for a consumer without a live worker, which has
+    a finding of its own."""
     return [
         Problem(
             what=f"{amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, and a run is overdue",

@@ -1,4 +1,4 @@
-"""Shows limits with what waits for them, and lets operators replace their numbers."""
+"""Shows rate and concurrency limits with the keys that wait for them, and lets operators override their values."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ _LONGEST_MAX = 5
 
 
 def add_to_status(console: Console, database: Database, consumers: Sequence[ConsumerStatus]) -> None:
-    """Fills in ``limits`` of those consumers at which messages wait."""
-    if waiting := {one["consumer"]: one for one in consumers if one["waiting"]}:
+    """Fills in ``limits`` in the status of each consumer that has messages in wait queues."""
+    if waiting := {consumer["consumer"]: consumer for consumer in consumers if consumer["waiting"]}:
         for row, _, declared in console.owned(database):
             if (status := waiting.get(database.renamed.get(row.name, row.name))) is not None:
                 status["limits"] = database.ask(_read_waits(database.store.admin, row.id, status["consumer"], declared))
@@ -45,15 +45,17 @@ def _read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | 
             use = Use.of_line(line.name)
             by_limit[use.limit][use] = line
     waits = []
-    for limit, own in sorted(by_limit.items()):
-        keys = [line.keys for line in own.values()]
-        longest = sorted(own.items(), key=lambda pair: (-pair[1].keys, -pair[1].age_s))[:_LONGEST_MAX]
+    for limit, limit_lines in sorted(by_limit.items()):
+        keys = [line.keys for line in limit_lines.values()]
+        longest = sorted(limit_lines.items(), key=lambda pair: (-pair[1].keys, -pair[1].age_s))[:_LONGEST_MAX]
         wait: LimitWait = {
             "limit": limit,
             "consumer": name,
             "keys": at_least(sum(keys), len(lines) >= LISTED_MAX or max(keys) >= COUNT_MAX),
-            "oldest_age_s": rounded(max(line.age_s for line in own.values())),
-            "stuck_s": None if declared is None else (yield from _measure_standstill(admin, number, declared, limit, own)),
+            "oldest_age_s": rounded(max(line.age_s for line in limit_lines.values())),
+            "stuck_s": None
+            if declared is None
+            else (yield from _measure_standstill(admin, number, declared, limit, limit_lines)),
             "longest": [_describe_value(use, line) for use, line in longest if use.digest],
             "capped": [],
         }
@@ -69,15 +71,16 @@ def _describe_value(use: Use, line: ListedLine) -> WaitingValue:
 def _measure_standstill(
     admin: AdminSteps, number: int, declared: Consumer, name: str, lines: Mapping[Use, ListedLine]
 ) -> Steps[float | None]:
-    """Returns the seconds for which a line's next run is overdue, if that is longer than a handler may take. The runs of other
-    consumers excuse one round of turns. During a pause or an outage no run is due."""
-    timeout_s = max(one.timeout_s for one in declared.service.consumers.values() if _shares(one, declared, name))
+    """Returns the seconds by which the next run from a limit's wait queues is overdue, or None unless that is longer than a
+    handler may take. Allows time for each other consumer of the limit to take one turn. During a pause or an outage no run is
+    due."""
+    timeout_s = max(consumer.timeout_s for consumer in declared.service.consumers.values() if _shares(consumer, declared, name))
     patience_s = STUCK_S + timeout_s
     old = {use.counter: line.age_s for use, line in lines.items() if line.age_s > patience_s}
     if not old or (limit := declared_limits(declared).get(name)) is None:
         return None
     circuits = yield from outages.read(admin, number)
-    if (yield from is_paused(admin, number)) or any(one["state"] != "retrying" for one in circuits):
+    if (yield from is_paused(admin, number)) or any(circuit["state"] != "retrying" for circuit in circuits):
         return None
     rate = Bounds(limit.rate, limit.running).replaced_by((yield from read_overrides(admin)).get(name)).rate
     spacing_s = 0.0 if rate is None else Rate.parse(rate).spacing_s
@@ -97,15 +100,16 @@ def _shares(other: Consumer, consumer: Consumer, limit: str) -> bool:
 
 def _find_declarations(console: Console, database: Database) -> dict[str, tuple[Limit, list[str]]]:
     """Returns the application's limits in this database, each with the names of its consumers."""
-    found: dict[str, tuple[Limit, list[str]]] = {}
+    declarations: dict[str, tuple[Limit, list[str]]] = {}
     for consumer in console.started(database):
         for name, limit in declared_limits(consumer).items():
-            found.setdefault(name, (limit, []))[1].append(console.app.full_name(consumer))
-    return found
+            declarations.setdefault(name, (limit, []))[1].append(console.app.full_name(consumer))
+    return declarations
 
 
 def list_limits(console: Console, database: Database) -> list[LimitStatus]:
-    """Returns the limits that the application declares for this database, and those that only an operator's numbers name."""
+    """Returns the limits that the application declares for this database, and those that exist only as an operator's
+    override."""
     admin = database.store.admin
     declarations = _find_declarations(console, database)
     overrides = database.ask(read_overrides(admin))
@@ -115,13 +119,13 @@ def list_limits(console: Console, database: Database) -> list[LimitStatus]:
         if owner is not None
         for wait in database.ask(_read_waits(admin, row.id, row.name, declared))
     ]
-    found: list[LimitStatus] = []
+    statuses: list[LimitStatus] = []
     for name in sorted(declarations.keys() | overrides.keys()):
         limit, consumers = declarations.get(name, (None, []))
         declared = Bounds() if limit is None else Bounds(limit.rate, limit.running)
         bounds = declared.replaced_by(overrides.get(name))
         by = None if limit is None else limit.by
-        found.append(
+        statuses.append(
             {
                 "limit": name,
                 "service": database.name,
@@ -135,31 +139,32 @@ def list_limits(console: Console, database: Database) -> list[LimitStatus]:
                 "waits": [wait for wait in waits if wait["limit"] == name],
             }
         )
-    return found
+    return statuses
 
 
 def find_databases(console: Console, service: str | None, name: str, bounds: Bounds | None) -> list[Database]:
-    """Returns the databases in which the limit is to be changed. Raises ConfigError for wrong ``bounds``, and NotThere
-    for an unknown limit."""
+    """Returns the databases in which the limit is to be changed. Raises ConfigError for invalid ``bounds``, and
+    OperatorTargetNotFound for an unknown limit."""
     if bounds is not None:
         try:
             bounds.check()
         except ConfigError as error:
             raise ConfigError(f"limit {name:.100}: {error}") from None
     known = {database: set(_find_declarations(console, database)) for database in console.databases(service)}
-    if bounds is None:  # what was set for a limit that has left the code can be removed too
+    # The override of a limit that is no longer in the code can be removed too.
+    if bounds is None:
         for database, names in known.items():
             names.update(database.ask(read_overrides(database.store.admin)))
-    if not (found := [database for database, names in known.items() if name in names]):
-        there = ", ".join(sorted({one for names in known.values() for one in names})) or "none"
-        raise NotThere(f"{console.app.name} declares no limit {name!r:.120}; write one of: {there}")
-    return found
+    if not (databases := [database for database, names in known.items() if name in names]):
+        known_names = ", ".join(sorted({limit for names in known.values() for limit in names})) or "none"
+        raise NotThere(f"{console.app.name} declares no limit {name!r:.120}; write one of: {known_names}")
+    return databases
 
 
 def change_everywhere(databases: Sequence[Database], name: str, bounds: Bounds | None, actor: Actor) -> bool:
-    """Sets those numbers that ``bounds`` has, or with None returns to the declared ones. Returns whether that has changed
-    anything."""
-    changed = [one.transact(partial(_change_limit, one.store.admin, name, bounds, actor)) for one in databases]
+    """Overrides a limit in each database with the values that ``bounds`` has, or restores the declared values if it is None.
+    Returns whether anything has changed."""
+    changed = [database.transact(partial(_change_limit, database.store.admin, name, bounds, actor)) for database in databases]
     return any(changed)
 
 
@@ -169,7 +174,10 @@ def _change_limit(admin: AdminSteps, name: str, bounds: Bounds | None, actor: Ac
     after = None if bounds is None else (before or Bounds()).replaced_by(bounds)
     if after == before:
         return False
-    yield from remove_override(admin, name) if after is None else store_override(admin, name, after)
+    if after is None:
+        yield from remove_override(admin, name)
+    else:
+        yield from store_override(admin, name, after)
     detail = {"from": before and before._asdict(), "to": after and after._asdict()}
     yield from audit(admin, actor, "limits reset" if after is None else "limits set", f"limit {name}", detail)
     return True

@@ -1,4 +1,4 @@
-"""Turns the numbers of ``status`` into gauges. They are facts of databases and brokers, so relays and workers don't report
+"""Turns the result of ``status.read`` into gauges. These describe databases and brokers, so relays and workers do not report
 them: they would be counted once per process, and be missing when no process is alive."""
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ WAIT_S = 8.0
 """Seconds for which a scrape waits for a reading. By default, Prometheus gives up after ten."""
 _JOBS_MAX = 1_000
 _STALE_S = 60.0
-"""Seconds for which the last reading stands in for a slow one. Else readings that are always slow would never be used."""
+"""Seconds for which the previous reading is served while a new one is slow. Otherwise readings that are always slow would never
+be used."""
 SOON_S = 120.0
 """Retries and scheduled jobs count as work this long before they are due, so that an autoscaler can start a worker."""
 _log = logs.get("metrics")
@@ -60,7 +61,7 @@ class DatabaseMetrics:
         self._hooks = hooks
         self._service = service
         self._clock = clock
-        self._down: Values = {("database_up", one.name): [0] for one in app.chosen(service)}
+        self._down: Values = {("database_up", chosen.name): [0] for chosen in app.chosen(service)}
         self._values: Values = self._down
         self._numbers = status.unread(app.name, [])
         self._read_at = -math.inf
@@ -68,12 +69,13 @@ class DatabaseMetrics:
         self._reading: threading.Thread | None = None
 
     def text(self) -> str:
-        """Returns Prometheus' text format. Raises MissingExtra, but nothing for servers that are away."""
+        """Returns the gauges in Prometheus' text format. Raises MissingExtra, but does not raise if a server is unavailable."""
         client()
         return text(self._values if self._fresh() else self._down)
 
     def numbers(self) -> AppStatus:
-        """Returns the answer of ``status.read`` from the same reading. If there is none, that is its only problem."""
+        """Returns the result of ``status.read`` on which the gauges are based. If no reading is available, returns a status
+        with that as its only problem."""
         return self._numbers if self._fresh() else self._unread(f"no answer within {WAIT_S:g} s")
 
     def _unread(self, why: str) -> AppStatus:
@@ -81,7 +83,8 @@ class DatabaseMetrics:
         return status.unread(self._app.name, [finding])
 
     def _fresh(self) -> bool:
-        """Reads again if that is due. Returns False if that takes too long, and the last reading is too old."""
+        """Starts a new reading if one is due, and waits for it. Returns False if it takes too long and the previous reading is
+        too old."""
         with self._lock:
             if self._reading is None or (not self._reading.is_alive() and self._clock() - self._read_at >= FRESH_S):
                 self._reading = threading.Thread(target=self._read, name="bothends-gauges", daemon=True, **empty_context())
@@ -105,25 +108,26 @@ class DatabaseMetrics:
 
 
 def gauges(console: Console, numbers: AppStatus, hooks: StatusHooks) -> Values:
-    """Returns the gauges for what ``status.read`` has read. An unknown number is left out, since 0 would mean all is well."""
-    found: dict[Series, float] = {}
+    """Returns the gauges for a result of ``status.read``. An unknown value is left out, since 0 would mean that all is well."""
+    values: dict[Series, float] = {}
     for outbox in numbers["outboxes"]:
-        found["database_up", outbox["name"]] = "error" not in outbox
-        found |= {} if "error" in outbox else _of_outbox(outbox)
+        values["database_up", outbox["name"]] = "error" not in outbox
+        if "error" not in outbox:
+            values |= _outbox_gauges(outbox)
     for consumer in numbers["consumers"]:
         name = consumer["consumer"]
         declared = console.declared(name)
         database = console.database(
             declared.service
             if declared is not None
-            else next(one for one in console.app.services if name.startswith(console.prefix(one)))
+            else next(service for service in console.app.services if name.startswith(console.prefix(service)))
         )
-        more = database.ask(_more(database.store.admin, consumer, declared.timeout_s if declared is not None else 0.0))
-        found |= _of_consumer(consumer, more, hooks)
-    return {series: [float(value)] for series, value in found.items()}
+        counts = database.ask(_more(database.store.admin, consumer, declared.timeout_s if declared is not None else 0.0))
+        values |= _consumer_gauges(consumer, counts, hooks)
+    return {series: [float(value)] for series, value in values.items()}
 
 
-def _of_outbox(outbox: OutboxStatus) -> dict[Series, float]:
+def _outbox_gauges(outbox: OutboxStatus) -> dict[Series, float]:
     plain: dict[str, float] = {
         "relays_alive": len(outbox["relays"]),
         "outbox_pending": outbox["waiting"] + outbox["held"] + outbox["delayed_due"],
@@ -140,64 +144,67 @@ def _of_outbox(outbox: OutboxStatus) -> dict[Series, float]:
     if outbox["in_log_bytes"] is None and not outbox["debezium"]:
         plain["outbox_drain_seconds"] = math.inf if outbox["drain_s"] is None else outbox["drain_s"]
     topics: Counter[Series] = Counter()
-    for rank, topic in enumerate(sorted(outbox["topics"], key=lambda one: -one["waiting"] - one["held"])):
+    for rank, topic in enumerate(sorted(outbox["topics"], key=lambda entry: -entry["waiting"] - entry["held"])):
         label = topic["topic"] if rank < TOPICS_MAX else OTHER
         topics["outbox_topic_pending", outbox["name"], label] += topic["waiting"] + topic["held"]
     return {**topics, **{(metric, outbox["name"]): value for metric, value in plain.items()}}
 
 
-def _of_consumer(one: ConsumerStatus, more: _More, hooks: StatusHooks) -> dict[Series, float]:
-    name = one["consumer"]
-    job = one.get("job")
+def _consumer_gauges(consumer: ConsumerStatus, counts: _More, hooks: StatusHooks) -> dict[Series, float]:
+    name = consumer["consumer"]
+    job = consumer.get("job")
     plain: dict[str, float] = {
-        "consumer_alive": one["worker_alive"],
-        "consumer_paused": one["paused"],
-        "parked_messages": one["parked"],
-        "parked_keys": one["parked_keys"],
-        "waiting_messages": one["waiting"],
-        "parked_oldest_age_seconds": one["oldest_parked_age_s"] or 0,
-        "parked_full": one["parked_full"],
-        "held_keys": one["held_keys"],
-        "dead_letter_causes": one["fingerprints"],
-        "consumer_troubles": len(one["troubles"]) + (one["stalled_by"] is not None or one["stalled_s"] is not None),
-        "dead_letters_on_hold": one["dead_on_hold"],
-        "dead_letter_oldest_age_seconds": one["oldest_dead_age_s"] or 0,
+        "consumer_alive": consumer["worker_alive"],
+        "consumer_paused": consumer["paused"],
+        "parked_messages": consumer["parked"],
+        "parked_keys": consumer["parked_keys"],
+        "waiting_messages": consumer["waiting"],
+        "parked_oldest_age_seconds": consumer["oldest_parked_age_s"] or 0,
+        "parked_full": consumer["parked_full"],
+        "held_keys": consumer["held_keys"],
+        "dead_letter_causes": consumer["fingerprints"],
+        "consumer_troubles": len(consumer["troubles"])
+        + (consumer["stalled_by"] is not None or consumer["stalled_s"] is not None),
+        "dead_letters_on_hold": consumer["dead_on_hold"],
+        "dead_letter_oldest_age_seconds": consumer["oldest_dead_age_s"] or 0,
     }
-    plain["consumer_troubles"] += len(find_stuck_lines(one))
-    plain |= hooks.gauges(one)
+    plain["consumer_troubles"] += len(find_stuck_lines(consumer))
+    plain |= hooks.gauges(consumer)
     if job is not None:
         plain["job_late_seconds"] = job["late_s"]
-        # A job's plan begins at its first start, so one that has never been started needs a worker too.
-        due = one["worker_seen_age_s"] is None or (job["next_in_s"] <= SOON_S and not job["open"])
-        plain |= _work(one, more, due, due)
+        # A job's schedule begins at its first start, so a job that has never been started needs a worker too.
+        due = consumer["worker_seen_age_s"] is None or (job["next_in_s"] <= SOON_S and not job["open"])
+        plain |= _work(consumer, counts, due, due)
     else:
-        plain["broker_up"] = one["lag"] is not None or "uncounted" in one
-        if one["lag"] is not None:
-            plain |= _work(one, more, one["lag"], one["lag_shares"])
-            plain["consumer_lag"] = one["lag"]
-            plain["consumer_drain_seconds"] = math.inf if one["drain_s"] is None else one["drain_s"]
-    found: dict[Series, float] = {(metric, name): value for metric, value in plain.items()}
-    for outage in one["outages"]:
-        found["outage_age_seconds", name, outage["name"], outage["system"]] = outage["age_s"]
-    found["consumer_info", name, one["owner"], one["runbook"] or ""] = 1
-    for wait in one["limits"]:
-        found["limit_waiting_keys", name, wait["limit"]] = wait["keys"]
-        found["limit_oldest_age_seconds", name, wait["limit"]] = wait["oldest_age_s"]
-    for reason, count in {"handler_error": 0, **more.dead_by_reason}.items():
-        found["dead_letters", name, reason] = count
-    return found
+        plain["broker_up"] = consumer["lag"] is not None or "uncounted" in consumer
+        if consumer["lag"] is not None:
+            plain |= _work(consumer, counts, consumer["lag"], consumer["lag_shares"])
+            plain["consumer_lag"] = consumer["lag"]
+            plain["consumer_drain_seconds"] = math.inf if consumer["drain_s"] is None else consumer["drain_s"]
+    values: dict[Series, float] = {(metric, name): value for metric, value in plain.items()}
+    for outage in consumer["outages"]:
+        values["outage_age_seconds", name, outage["name"], outage["system"]] = outage["age_s"]
+    values["consumer_info", name, consumer["owner"], consumer["runbook"] or ""] = 1
+    for wait in consumer["limits"]:
+        values["limit_waiting_keys", name, wait["limit"]] = wait["keys"]
+        values["limit_oldest_age_seconds", name, wait["limit"]] = wait["oldest_age_s"]
+    for reason, count in {"handler_error": 0, **counts.dead_by_reason}.items():
+        values["dead_letters", name, reason] = count
+    return values
 
 
-def _work(one: ConsumerStatus, more: _More, waiting: int, shares: int) -> dict[str, int]:
-    """A running message is part of the lag or of the due ones until its commit, so it is not added. But a queue's count and
-    the lag of an ``at_most_once`` consumer leave it out."""
-    work = max(0 if one["paused"] else waiting + max(more.due, one["waiting"]), more.running)
-    shares += bool(one["waiting"] and not more.due_keys)  # without a worker no line is woken
-    return {"consumer_work": work, "consumer_useful_workers": min(work, max(shares + more.due_keys, more.busy_workers))}
+def _work(consumer: ConsumerStatus, counts: _More, waiting: int, shares: int) -> dict[str, int]:
+    """Returns the autoscaling gauges: the number of messages to handle, and the number of workers that could share them.
+    Running messages are not added, since they count as lag or as due until they commit. They only set a minimum, because a
+    queue's count and the lag of an ``at_most_once`` consumer leave them out."""
+    work = max(0 if consumer["paused"] else waiting + max(counts.due, consumer["waiting"]), counts.running)
+    if consumer["waiting"] and not counts.due_keys:
+        shares += 1  # Only a running worker wakes the keys in a wait queue.
+    return {"consumer_work": work, "consumer_useful_workers": min(work, max(shares + counts.due_keys, counts.busy_workers))}
 
 
 def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Steps[_More]:
-    row = next((one for one in (yield from recorded(admin.table)) if one.group == consumer["group"]), None)
+    row = next((record for record in (yield from recorded(admin.table)) if record.group == consumer["group"]), None)
     number = 0 if row is None else row.id
     due_keys, due = yield from consumer_counts.due(admin, number, SOON_S)
     # A start marker that is older than a handler may run was left by a dead worker.
@@ -211,6 +218,6 @@ def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Step
         due=max(due + deadlines, redriving),
         due_keys=max(due_keys, redriving, min(deadlines, 1)),
         dead_by_reason=dead,
-        running=len({message for one in markers for message in one.messages}),
-        busy_workers=len({one.worker for one in markers}),
+        running=len({message for marker in markers for message in marker.messages}),
+        busy_workers=len({marker.worker for marker in markers}),
     )

@@ -1,7 +1,7 @@
-"""Lets commands call a consumer what the code calls it.
+"""Translates stored consumer names to the names in the code, for the output of commands.
 
-A consumer's row has the name of the worker that started last. During a rename or its rollback that may be a worker of the other
-release, and the name stays when that worker has gone.
+A consumer's row has the name that its most recently started worker used. During a rename or its rollback, that may be a worker
+of the other release, and the name stays after that worker has gone.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ __all__ = ["as_declared"]
 
 
 def as_declared(value: Any, renamed: Mapping[str, str], field: object = "") -> Any:
-    """Replaces stored names by those of ``renamed``: in a ``Recorded``, and in the fields ``consumer`` and ``consumers`` of
-    dicts and named tuples, at any depth."""
+    """Returns ``value`` with stored consumer names replaced according to ``renamed``: in a ``Recorded``, and in the fields
+    ``consumer`` and ``consumers`` of dicts and named tuples, at any depth."""
     if not renamed:
         return value
     if isinstance(value, str):
@@ -27,5 +27,5 @@ def as_declared(value: Any, renamed: Mapping[str, str], field: object = "") -> A
     if hasattr(value, "_asdict"):
         return value._replace(**as_declared(value._asdict(), renamed))
     if type(value) is dict:
-        return {name: as_declared(one, renamed, name) for name, one in value.items()}
-    return type(value)(as_declared(one, renamed, field) for one in value) if type(value) in (list, tuple) else value
+        return {name: as_declared(item, renamed, name) for name, item in value.items()}
+    return type(value)(as_declared(item, renamed, field) for item in value) if type(value) in (list, tuple) else value

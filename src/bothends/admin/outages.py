@@ -1,4 +1,4 @@
-"""Tells for which other systems a consumer's handlers wait."""
+"""Reports the unavailable external systems for which a consumer's handlers wait."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ __all__ = ["problems", "read", "sentence"]
 _BLIP_S = 60.0
 """Seconds for which a few keys may find a system unavailable before that is a finding."""
 _STATES = {CircuitState.OPEN: "probing", CircuitState.RESUMING: "resuming", CircuitState.CLOSED: "retrying"}
-"""The worst first."""
+"""The status name of each circuit state, ordered from worst to best."""
 _VALUES_MAX = 5
 
 
 def read(admin: AdminSteps, consumer: int) -> Steps[list[OutageStatus]]:
     """Returns one entry for each handler that has a tripped circuit, has failed since its last success, or has a message that
-    keeps failing beside successes. The entry describes the handler's worst circuit."""
-    found = yield from outage_rows.read(admin, consumer)
-    waited_s = (yield from outage_rows.read_failing_keys(admin, consumer, _BLIP_S)) if found.by_name else {}
+    keeps failing while others succeed. The entry describes the handler's worst circuit."""
+    circuits = yield from outage_rows.read(admin, consumer)
+    waited_s = (yield from outage_rows.read_failing_keys(admin, consumer, _BLIP_S)) if circuits.by_name else {}
     outages: dict[str, OutageStatus] = {}
     ranks = list(_STATES)
-    for name, circuit in sorted(found.by_name.items(), key=lambda one: (ranks.index(one[1].state), one[1].since_s)):
+    for name, circuit in sorted(circuits.by_name.items(), key=lambda pair: (ranks.index(pair[1].state), pair[1].since_s)):
         handler, value = split_circuit_name(name)
         if circuit.is_tripped or circuit.keys or handler in waited_s:
             first: OutageStatus = {
                 "name": handler,
                 "system": circuit.system,
                 "state": _STATES[circuit.state],
-                "age_s": rounded(max(waited_s.get(handler, 0.0), found.now_s - circuit.since_s)),
-                "next_try_s": rounded(max(0.0, circuit.next_s - found.now_s)),
+                "age_s": rounded(max(waited_s.get(handler, 0.0), circuits.now_s - circuit.since_s)),
+                "next_try_s": rounded(max(0.0, circuit.next_s - circuits.now_s)),
                 "values": [],
             }
             values = outages.setdefault(handler, first)["values"]
@@ -47,9 +47,9 @@ def read(admin: AdminSteps, consumer: int) -> Steps[list[OutageStatus]]:
 
 
 def sentence(outage: OutageStatus) -> str:
-    """Says who waits for what, and since when."""
-    whose = f" (for {', '.join(map(repr, outage['values']))})" if outage["values"] else ""
-    began = f"{outage['name']}{whose} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
+    """Describes an outage in one sentence: which handler waits for which system, and for how long."""
+    for_values = f" (for {', '.join(map(repr, outage['values']))})" if outage["values"] else ""
+    began = f"{outage['name']}{for_values} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
     if outage["state"] == "resuming":
         return f"{began}, which answers again; more and more of its messages run"
     if outage["next_try_s"] == 0:
@@ -58,10 +58,11 @@ def sentence(outage: OutageStatus) -> str:
 
 
 def problems(consumer: ConsumerNumbers) -> Iterator[Problem]:
-    """A circuit outlasts its messages if they are withdrawn, dropped or cancelled. It is no finding then."""
+    """Yields a problem for each outage for which the consumer's messages wait. A circuit can stay open after its messages were
+    withdrawn, dropped or cancelled; it is not reported then."""
     name = consumer["consumer"]
-    for one in consumer["outages"] if consumer["parked"] or consumer["waiting"] else ():
-        if one["state"] != "retrying" or one["age_s"] >= _BLIP_S:
+    for outage in consumer["outages"] if consumer["parked"] or consumer["waiting"] else ():
+        if outage["state"] != "retrying" or outage["age_s"] >= _BLIP_S:
             fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits"
-            fix += f". `bothends consumers resume {name}` tries at once" if one["state"] == "probing" else ""
-            yield Problem(sentence(one), fix, "system_unavailable", one["age_s"], one["name"])
+            fix += f". `bothends consumers resume {name}` tries at once" if outage["state"] == "probing" else ""
+            yield Problem(sentence(outage), fix, "system_unavailable", outage["age_s"], outage["name"])

@@ -1,7 +1,7 @@
-"""Lists events that the broker refused, and their keys, and leaves requests of operators for them.
+"""Lists the events that the broker refused and the keys that they block, and stores operators' requests to act on them.
 
-Only the relay that owns a lane may change its rows. So an operator's command stores a request, which that relay carries
-out. Without a running relay the request waits.
+Only the relay that owns a lane may change its rows. So an operator's command stores a request, which that relay carries out.
+Without a running relay the request waits.
 """
 
 from __future__ import annotations
@@ -42,25 +42,27 @@ def dead(
     """Returns events that the relay has given up, in order. ``older_than_s`` counts from their first refusal. ``discarded``
     includes those that a relay has yet to discard.
 
-    With ``seqs`` only these, at most 10,000; raises NotThere if one of them is not a dead event.
+    If ``seqs`` is given (at most 10,000), returns only those events, and raises OperatorTargetNotFound if one of them is not a
+    dead event.
     """
     if seqs:
-        there = yield from held_rows.dead(admin, seqs=seqs, limit=len(seqs))
-        if missing := sorted(set(seqs) - {event.seq for event in there}):
+        existing = yield from held_rows.dead(admin, seqs=seqs, limit=len(seqs))
+        if missing := sorted(set(seqs) - {event.seq for event in existing}):
             raise NotThere(f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them")
-    found = yield from held_rows.dead(
+    events = yield from held_rows.dead(
         admin, seqs=seqs, limit=limit, reason=reason, older_than_s=older_than_s, name=name, discarded=discarded
     )
-    return [_as_json(event) for event in found]
+    return [_as_json(event) for event in events]
 
 
 def keys(admin: AdminSteps, *, limit: int = 100) -> Steps[list[dict[str, Any]]]:
-    """Returns the first events of keys, and of unavailable topics, that wait."""
+    """Returns the first held event of each blocked key and of each unavailable topic in the outbox."""
     return [_as_json(event) for event in (yield from held_rows.heads(admin, limit))]
 
 
 def request(admin: AdminSteps, seq: int, what: Request, actor: Actor) -> Steps[bool]:
-    """Stores a request for one held event. Returns False if it was stored before."""
+    """Stores an operator's request, such as retry or discard, for one held event; a relay carries it out. Returns False if the
+    same request was already stored."""
     if (held := (yield from held_rows.lock(admin, seq))) is None:
         raise NotThere(f"no event {seq} is held in the outbox; `bothends dead list --outbox` shows them")
     id_, source, state, asked = held
@@ -69,7 +71,9 @@ def request(admin: AdminSteps, seq: int, what: Request, actor: Actor) -> Steps[b
     if asked == what:
         return False
     yield from held_rows.save_request(admin, seq, what)
-    if what == "discard" and state == "dead":  # if it is a request, its caller waits; any other event may yet be published
+    # If the event is itself a request, its caller is waiting for a reply. An event that is not dead may still be published, so
+    # it gets none.
+    if what == "discard" and state == "dead":
         yield from record_reply(admin, source, id_, _DISCARDED)
     yield from audit(admin, actor, f"outbox {what}", f"event {seq}", {"id": id_, "state": state})
     return True
@@ -78,7 +82,7 @@ def request(admin: AdminSteps, seq: int, what: Request, actor: Actor) -> Steps[b
 def request_key(
     admin: AdminSteps, key: bytes, what: Literal["retry", "skip"], actor: Actor, *, topic: str | None = None
 ) -> Steps[str]:
-    """Stores a request for the first event of a key."""
+    """Stores an operator's request to retry or skip the first held event of a key. Returns a sentence for the operator."""
     seq = yield from _head(admin, key, topic)
     new = yield from request(admin, seq, what, actor)
     return f"event {seq}: {what} {'asked for' if new else 'was asked for before'}; a relay carries it out"
@@ -95,9 +99,9 @@ def _head(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[int]:
 
 
 def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: Actor, *, topic: str | None = None) -> Steps[str]:
-    """Gives the dead first event of a key another body, keeps its id, and requests its retry.
+    """Replaces the body of a key's first held event, keeps its id, and requests a retry.
 
-    The event must be dead: of others, a relay may have a copy in memory.
+    Raises OperatorCommandRefused unless the event is dead, since a relay may have a copy of any other event in memory.
     """
     seq = yield from _head(admin, key, topic)
     if (event := (yield from held_rows.lock_dead(admin, seq))) is None:

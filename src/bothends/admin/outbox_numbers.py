@@ -1,4 +1,4 @@
-"""Reads the numbers of one outbox for the status."""
+"""Reads the status figures of one outbox."""
 
 from __future__ import annotations
 
@@ -41,13 +41,15 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
     rate_in, rate_out = yield from _rates(admin)
     relays = yield from outbox_counts.live_relays(admin)
     slots = yield from outbox_counts.slots(admin)
-    in_log = [one["retained_bytes"] or 0 for one in slots if one["carries"] == "messages" and one["wal_status"] != "missing"]
+    in_log = [
+        slot["retained_bytes"] or 0 for slot in slots if slot["carries"] == "messages" and slot["wal_status"] != "missing"
+    ]
     lost = yield from losses.of_slots(admin, _RECENT_MAX)
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
     late += timer_troubles(timers, has_relay=bool(relays), has_debezium=debezium is not None)
     damaged = yield from unreadable(admin)
     present = troubles.present((yield from noted(admin)), [OUTBOX], 0.0 if relays else None)
-    ages = [one["oldest_age_s"] for one in topics if one["oldest_age_s"] is not None]
+    ages = [topic["oldest_age_s"] for topic in topics if topic["oldest_age_s"] is not None]
     return {
         **counts,
         "oldest_age_s": rounded(max(ages, default=None)),
@@ -56,7 +58,7 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
         "in_log_bytes": sum(in_log) if in_log else None,
         "debezium": _debezium(debezium["unconfirmed"]) if debezium else None,
         "drain_s": None if in_log or debezium else rounded(drain_s(counts["waiting"], rate_in, rate_out)),
-        "topics": [{**one, "oldest_age_s": rounded(one["oldest_age_s"])} for one in topics],
+        "topics": [{**topic, "oldest_age_s": rounded(topic["oldest_age_s"])} for topic in topics],
         "relays": relays,
         "troubles": [*present, *map(troubles.as_json, [*late, *damaged])],
         "slots": slots,
@@ -68,24 +70,25 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
 
 
 def _debezium(unconfirmed: int | None) -> DebeziumStatus:
-    found: DebeziumStatus = {"unconfirmed": None}
+    status: DebeziumStatus = {"unconfirmed": None}
     if unconfirmed is not None:
-        found["unconfirmed"] = at_least(unconfirmed, unconfirmed >= COUNT_MAX)
-        found["capped"] = capped_names(found)
-    return found
+        status["unconfirmed"] = at_least(unconfirmed, unconfirmed >= COUNT_MAX)
+        status["capped"] = capped_names(status)
+    return status
 
 
 def _count_events(admin: AdminSteps, timers: TimerCounts) -> Steps[tuple[list[TopicStatus], OutboxCounts]]:
-    """Returns the counts by topic, and those of the whole outbox. Once counting has stopped, any topic may have more."""
+    """Returns the event counts by topic, and those of the whole outbox. If counting has stopped at its limit, every topic's
+    count is only a lower bound."""
     waiting = yield from outbox_counts.waiting(admin, COUNT_MAX, SCAN_MAX)
     held = yield from outbox_counts.held(admin, COUNT_MAX)
-    more_wait = sum(one.events for one in waiting) >= COUNT_MAX or not all(one.is_whole for one in waiting)
-    no_held = at_least(0, sum(one.events for one in held) >= COUNT_MAX)
+    more_wait = sum(entry.events for entry in waiting) >= COUNT_MAX or not all(entry.is_whole for entry in waiting)
+    no_held = at_least(0, sum(entry.events for entry in held) >= COUNT_MAX)
 
     def topic_with(name: str, events: int, age_s: float | None) -> TopicStatus:
         return {"topic": name, "waiting": at_least(events, more_wait), "held": no_held, "dead": no_held, "oldest_age_s": age_s}
 
-    topics = {one.topic: topic_with(one.topic, one.events, _age_s(one.oldest)) for one in waiting}
+    topics = {entry.topic: topic_with(entry.topic, entry.events, _age_s(entry.oldest)) for entry in waiting}
     for topic, state, count, oldest in held:
         row = topics.setdefault(topic, topic_with(topic, 0, None))
         if state == "dead":
@@ -95,14 +98,14 @@ def _count_events(admin: AdminSteps, timers: TimerCounts) -> Steps[tuple[list[To
         row["oldest_age_s"] = max(row["oldest_age_s"] or 0.0, _age_s(oldest) or 0.0)
         if state == "unavailable":
             row["unavailable"] = True
-    total = sum(one.events for one in waiting)
+    total = sum(entry.events for entry in waiting)
     if more_wait:
         total = max(total, (yield from outbox_counts.backlog(admin)))
     due, later = yield from outbox_counts.delayed(admin)
     counts: OutboxCounts = {
         "waiting": at_least(total, more_wait),
-        "held": sum((one["held"] for one in topics.values()), no_held),
-        "dead": sum((one["dead"] for one in topics.values()), no_held),
+        "held": sum((status["held"] for status in topics.values()), no_held),
+        "dead": sum((status["dead"] for status in topics.values()), no_held),
         "at_least": more_wait,
         "delayed": due + later,
         "delayed_due": due,
@@ -115,8 +118,8 @@ def _count_events(admin: AdminSteps, timers: TimerCounts) -> Steps[tuple[list[To
 
 
 def _age_s(rfc3339: str | None) -> float | None:
-    """Returns the event's age by its own time, which the application's clock wrote. Only shown, never used for decisions.
-    A time before 1970 counts as that year."""
+    """Returns the age in seconds of an event's timestamp, or None if it is missing or invalid. The application's clock wrote
+    it, so the age is only displayed, and never used for decisions. A time before 1970 counts as 1970."""
     if not rfc3339:
         return None
     try:
@@ -132,5 +135,6 @@ def _rates(admin: AdminSteps) -> Steps[tuple[float, float]]:
     ages = sorted(age for age in map(_age_s, came) if age is not None)
     rate_in = rate_per_s(ages, window_s=_WINDOW_S)
     if not admin.dialect.keeps_published and len(came) < _RECENT_MAX:
-        rate_in = max(rate_in, rate_out)  # published rows are deleted: at least as many have come in
+        # Published rows are deleted, so the arrivals are undercounted. At least as many events came in as went out.
+        rate_in = max(rate_in, rate_out)
     return rate_in, rate_out

@@ -1,4 +1,4 @@
-"""Remembers the numbers of ``status`` for a while, to tell where they are heading and when they will reach a limit."""
+"""Keeps a short history of the status figures, to show their trends and to forecast when they will reach a limit."""
 
 from __future__ import annotations
 
@@ -42,11 +42,13 @@ def totals(numbers: AppStatus) -> dict[str, int | None]:
         "waiting": [outbox["waiting"] + outbox["held"] for outbox in outboxes],
     }
     parts["waiting"] += [debezium["unconfirmed"] for outbox in outboxes if (debezium := outbox["debezium"])]
-    return {name: None if None in values else sum(one for one in values if one is not None) for name, values in parts.items()}
+    return {
+        name: None if None in values else sum(value for value in values if value is not None) for name, values in parts.items()
+    }
 
 
 class History:
-    """The numbers of the last 15 minutes, by (name, place). The place of a total is empty. Not safe for several threads."""
+    """The status figures of the last 15 minutes, by (figure, consumer). The consumer is "" for a total. Not thread-safe."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, dict[tuple[str, str], int | None]]] = deque()
@@ -55,15 +57,15 @@ class History:
         if self._samples and now_s - self._samples[-1][0] < _APART_S:
             return
         values = {(name, ""): value for name, value in totals(numbers).items()}
-        for one in numbers["consumers"]:
-            values["lag", one["consumer"]] = one["lag"]
-            values["parked", one["consumer"]] = one["parked"]
+        for consumer in numbers["consumers"]:
+            values["lag", consumer["consumer"]] = consumer["lag"]
+            values["parked", consumer["consumer"]] = consumer["parked"]
         self._samples.append((now_s, values))
         while self._samples[0][0] < now_s - _KEPT_S:
             self._samples.popleft()
 
     def curve(self, name: str, place: str = "") -> list[tuple[float, int]]:
-        """Returns (seconds before the latest sample, value), the oldest first."""
+        """Returns the samples of one figure as (seconds before the latest sample, value), the oldest first."""
         return [
             (round(self._samples[-1][0] - at, 1), value)
             for at, values in self._samples
@@ -71,8 +73,8 @@ class History:
         ]
 
     def growth_per_s(self, name: str, place: str) -> float | None:
-        """Returns how fast a number has risen (or fallen, below 0) lately. None unless it has done so in each third of that
-        time: one jump is no trend."""
+        """Returns the recent change of a figure per second, negative if it has fallen. Returns None unless it has moved in the
+        same direction in each third of that period, since a single jump is not a trend."""
         recent = [point for point in self.curve(name, place) if point[0] <= _TREND_S]
         if len(recent) < 4 or (length_s := recent[0][0] - recent[-1][0]) < _TREND_MIN_S:
             return None
@@ -82,8 +84,8 @@ class History:
 
 def forecasts(console: Console, numbers: AppStatus, history: History) -> list[Forecast]:
     """Returns the limits that consumers reach within two days at the present rates, the nearest first."""
-    found = [one for consumer in numbers["consumers"] for one in _of_consumer(console, consumer, history)]
-    return sorted((one for one in found if one.in_s <= _SOON_S), key=lambda one: one.in_s)
+    predictions = [forecast for consumer in numbers["consumers"] for forecast in _of_consumer(console, consumer, history)]
+    return sorted((forecast for forecast in predictions if forecast.in_s <= _SOON_S), key=lambda forecast: forecast.in_s)
 
 
 def _of_consumer(console: Console, status: ConsumerStatus, history: History) -> Iterator[Forecast]:
@@ -98,11 +100,12 @@ def _of_consumer(console: Console, status: ConsumerStatus, history: History) -> 
     if status["lag"] and (grows := history.growth_per_s("lag", name) or 0) > 0:
         try:
             windows = [console.answering_broker(declared.service).window(topic) for topic in status["topics"]]
-        except PublishError:  # the next reading of the status reports the broker
+        except PublishError:  # The next reading of the status reports the broker's failure.
             return
         for topic, keep_s, _ in windows:
             if keep_s:
-                kept = keep_s * (grows + status["processed_per_s"])  # what comes in while the topic keeps a record
+                # The number of events that arrive within one retention period.
+                kept = keep_s * (grows + status["processed_per_s"])
                 yield Forecast(
                     name,
                     f"the broker may delete unread events of {topic} (its retention)",

@@ -1,4 +1,5 @@
-"""Decides which of the work that is still owed would never be handled, because its consumer has left the code."""
+"""Finds pending work, such as scheduled events and open sagas, that would never be handled because its consumer was removed
+from the code."""
 
 from __future__ import annotations
 
@@ -22,31 +23,40 @@ REMEDY = (
 
 
 def read_all(databases: Sequence[Database]) -> OwedByDatabase:
-    return {one: one.ask(find_owed(one.store.admin, whole=True)) for one in databases}
+    return {database: database.ask(find_owed(database.store.admin, whole=True)) for database in databases}
 
 
 def describe_owed(owed: Mapping[Owed, int]) -> str:
-    parts = [amount(count, one.kind) + (f" for {one.type} in {one.topic}" if one.topic else "") for one, count in owed.items()]
+    parts = [
+        amount(count, work.kind) + (f" for {work.type} in {work.topic}" if work.topic else "") for work, count in owed.items()
+    ]
     return ", ".join(parts[:5]) + (", and more" if len(parts) > 5 else "")
 
 
 def left_by(console: Console, database: Database, row: Recorded, owed: OwedByDatabase) -> Counter[Owed]:
-    """Returns what is owed to a consumer that has left the code: its own work, and events that only it would handle."""
-    types = database.ask(functions_of(database.store.admin, row.id))  # empty if an early release has run it
-    own = Counter({one: count for one, count in owed[database].items() if one.consumer == row.id})
+    """Counts the pending work of a consumer that was removed from the code: its own work items, and events that only it would
+    handle."""
+    types = database.ask(functions_of(database.store.admin, row.id))  # Empty if an early release has run the consumer.
+    own_work = Counter({work: count for work, count in owed[database].items() if work.consumer == row.id})
     events = _without_handler(console, owed).items()
-    return own + Counter({one: count for one, count in events if one.topic in row.topics and (one.type in types or not types)})
+    return own_work + Counter(
+        {work: count for work, count in events if work.topic in row.topics and (work.type in types or not types)}
+    )
 
 
 def stranded(console: Console, gone: Collection[str], owed: OwedByDatabase) -> list[HealthFinding]:
-    """Finds what is owed to the consumers ``gone``, and calls for a task queue that is not declared. Other events without
-    a handler are no finding, since another application may read their topic."""
+    """Finds the pending work of the removed consumers ``gone``, and calls for a task queue that is not declared. Other events
+    without a handler are not reported, since another application may read their topic."""
     rows = [(database, row) for database in owed for row, _, _ in console.owned(database) if row.name in gone]
     left = {row.name: left_by(console, database, row, owed) for database, row in rows}
-    queues = {one.service.name for one in console.app.declared() if one.fed_by_service}
-    for one, count in _without_handler(console, owed).items():
-        if one.type == TASK_TYPE and one.topic.partition(".")[0] in queues and not any(one in some for some in left.values()):
-            left.setdefault(one.topic, Counter())[one] = count
+    queues = {consumer.service.name for consumer in console.app.declared() if consumer.fed_by_service}
+    for item, count in _without_handler(console, owed).items():
+        if (
+            item.type == TASK_TYPE
+            and item.topic.partition(".")[0] in queues
+            and not any(item in counts for counts in left.values())
+        ):
+            left.setdefault(item.topic, Counter())[item] = count
     return [
         HealthFinding(name, f"it is not declared, but is still owed at least {describe_owed(work)}", REMEDY, "work_stranded")
         for name, work in left.items()
@@ -55,6 +65,11 @@ def stranded(console: Console, gone: Collection[str], owed: OwedByDatabase) -> l
 
 
 def _without_handler(console: Console, owed: OwedByDatabase) -> Counter[Owed]:
-    handled = {(topic, type) for one in console.app.declared() for topic in (*one.topics, *one.bands) for type in one.handlers}
+    handled = {
+        (topic, type)
+        for consumer in console.app.declared()
+        for topic in (*consumer.topics, *consumer.bands)
+        for type in consumer.handlers
+    }
     every = sum(map(Counter, owed.values()), Counter[Owed]())
-    return Counter({one: count for one, count in every.items() if one.topic and (one.topic, one.type) not in handled})
+    return Counter({work: count for work, count in every.items() if work.topic and (work.topic, work.type) not in handled})

@@ -1,4 +1,4 @@
-"""Tells operators about the queues from which consumers read, at brokers that have no positions."""
+"""Inspects the queues from which consumers read, at brokers that have queues instead of a log with positions."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ UNREAD_FIX = "delete it at the broker once no running release reads it, or let t
 
 
 class ConsumerQueue(NamedTuple):
-    """The queue of one consumer for one topic. On MQTT, that of ``queue:NAME`` too must be created."""
+    """The broker queue of one consumer for one topic. On MQTT, the queue for a ``queue:NAME`` topic must be created too."""
 
     queues: Queues
     consumer: Consumer
@@ -63,15 +63,20 @@ def consumer_queues(console: Console, service: str | None) -> Iterator[ConsumerQ
 
 
 def manifest_queues(console: Console, service: str | None) -> Iterator[ConsumerQueue]:
-    """Yields each consumer's queues for manifests: of the topics for which this application sends some, or the broker has
-    some."""
+    """Yields each consumer's queues for manifests, for the topics for which this application sends manifests or the broker
+    already has some."""
     planned = list(consumer_queues(console, service))
-    sent = {topic for one in console.app.chosen(service) if planned and one.outbox_keep is not None for topic in declared(one)}
-    for own in planned:
-        if (topic := topic_for(own.topic)) in manifest_topics(own.consumer) and (
-            topic in sent or has_manifests(console.answering_broker(own.consumer.service), own.topic)
+    sent = {
+        topic
+        for producer in console.app.chosen(service)
+        if planned and producer.outbox_keep is not None
+        for topic in declared(producer)
+    }
+    for queue in planned:
+        if (topic := topic_for(queue.topic)) in manifest_topics(queue.consumer) and (
+            topic in sent or has_manifests(console.answering_broker(queue.consumer.service), queue.topic)
         ):
-            yield own._replace(group=group_for(own.group), topic=topic)
+            yield queue._replace(group=group_for(queue.group), topic=topic)
 
 
 def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str], object]) -> dict[str, QueueState]:
@@ -79,8 +84,8 @@ def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str],
     if not consumer.topics or not isinstance(broker, QueueBroker):
         return {}
     try:
-        found = broker.queues.unread(group, consumer.topics)
-        return found | broker.queues.unread(group_for(group), manifest_topics(consumer)) if found else found
+        states = broker.queues.unread(group, consumer.topics)
+        return states | broker.queues.unread(group_for(group), manifest_topics(consumer)) if states else states
     except PublishError as error:
         if error.blame is Blame.BROKER and error.reason != "denied":
             raise
@@ -89,16 +94,18 @@ def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str],
 
 
 def check_no_relay(console: Console, planned: Sequence[ConsumerQueue]) -> None:
-    """Raises Refused if a relay could publish to a new topic before its queues exist: those events would reach no consumer."""
+    """Raises OperatorCommandRefused if a relay could publish to a new topic before its queues exist: those events would reach
+    no consumer."""
     missing = [
-        one.topic
-        for one in planned
-        if queue_of(one.topic) is None and console.answering_broker(one.consumer.service).topic(one.topic).state == "missing"
+        queue.topic
+        for queue in planned
+        if queue_of(queue.topic) is None
+        and console.answering_broker(queue.consumer.service).topic(queue.topic).state == "missing"
     ]
     for service in console.app.services if missing else ():
         try:
             database = console.database(service)
-        except (ConfigError, StoreUnavailable):  # as where the broker is set up before any database
+        except (ConfigError, StoreUnavailable):  # The broker may be set up before any database exists.
             continue
         if database.ask(outbox_counts.has_live_relay(database.store.admin)):
             raise Refused(
@@ -108,22 +115,26 @@ def check_no_relay(console: Console, planned: Sequence[ConsumerQueue]) -> None:
 
 
 def has_foreign_positions(console: Console, service: Service, row: Recorded) -> bool:
-    """Returns whether a log keeps the consumer's positions for another database. Positions in this one were copied with it."""
+    """Returns whether the consumer's positions at the broker belong to another database, of which this one is a copy. Positions
+    that are stored in the database itself were copied with it, and do not count."""
     database = console.database(service)
     return row.is_copy(database.ask(database.store.inbox.database())) and not isinstance(console.broker(service), RecordsBroker)
 
 
 def left_behind(console: Console, service: Service, row: Recorded, *, adopt: bool = False) -> dict[str, int | None] | None:
-    """Counts as ``queued`` the messages that ``forget`` would delete at the broker; the count is None if the broker does not
-    tell. Returns None if the group or the queues belong to another database, of which this one may be a copy, unless
-    ``adopt`` says that it has replaced that one."""
+    """Returns ``{"queued": count}``: the messages that ``forget`` would delete at the broker. The count is None if the broker
+    does not report it, and the dict is empty if the consumer has no queues.
+
+    Returns None if the group or the queues belong to another database, of which this one may be a copy, unless ``adopt`` says
+    that this database has replaced the other.
+    """
     if not row.topics:
         return {}
     if console.has_positions(service):
         return None if not adopt and has_foreign_positions(console, service, row) else {}
     broker = console.answering_broker(service)
     database = console.database(service)
-    own = database.ask(database.store.inbox.database())
+    database_id = database.ask(database.store.inbox.database())
     states = [
         state
         for topic in row.topics
@@ -131,39 +142,41 @@ def left_behind(console: Console, service: Service, row: Recorded, *, adopt: boo
         and (queues := queues_for(broker, topic)) is not None
         and (state := queues.state(row.group, topic)) is not None
     ]
-    if not adopt and any(state.owner is not None and state.owner.id != own for state in states):
+    if not adopt and any(state.owner is not None and state.owner.id != database_id for state in states):
         return None
-    return {"queued": None if any(one.waiting is None for one in states) else sum(one.waiting or 0 for one in states)}
+    return {"queued": None if any(state.waiting is None for state in states) else sum(state.waiting or 0 for state in states)}
 
 
 def resources(console: Console, service: str | None, note: Callable[[str], object]) -> list[Resource]:
-    """Returns what must exist for each topic of the application. Raises ConfigError for a broker with positions."""
-    found: list[Resource] = []
-    for one, topic, use in in_use(console, service, note):
-        broker = console.broker(one)
+    """Returns the broker resources that must exist for the application's topics. Raises ConfigError for a broker with
+    positions, which needs only the topics."""
+    required: list[Resource] = []
+    for owner, topic, use in in_use(console, service, note):
+        broker = console.broker(owner)
         if broker.features.positions or (queues := queues_for(broker, topic)) is None:
-            raise ConfigError(f"the broker of {one.name} needs only its topics, which `bothends topics check` lists")
-        groups = [console.group(consumer) for consumer in one.consumers.values() if topic in consumer.topics]
+            raise ConfigError(f"the broker of {owner.name} needs only its topics, which `bothends topics check` lists")
+        groups = [console.group(consumer) for consumer in owner.consumers.values() if topic in consumer.topics]
         groups += [
             group_for(console.group(consumer))
             for consumer in console.app.declared(service)
             if topic in manifest_topics(consumer)
         ]
-        found += [new for new in queues.resources(topic, groups) if new not in found] if use.needed else []
+        required += [new for new in queues.resources(topic, groups) if new not in required] if use.needed else []
     planned = {topic for _, topic, _ in in_use(console, service, lambda _: None)}
     try:
-        elsewhere = [own for own in manifest_queues(console, service) if own.topic not in planned]
+        elsewhere = [queue for queue in manifest_queues(console, service) if queue.topic not in planned]
     except PublishError as error:
         note(f"queues for the manifests of other applications are left out: {error}")
         elsewhere = []
-    for own in elsewhere:
-        found += [new for new in own.queues.resources(own.topic, [own.group]) if new not in found]
-    return found
+    for queue in elsewhere:
+        required += [new for new in queue.queues.resources(queue.topic, [queue.group]) if new not in required]
+    return required
 
 
 def backlog_age_s(consumer: ConsumerStatus, queue: QueueState) -> float | None:
-    """Returns the age of a queue's oldest message. If the broker does not tell, workers report the age of what they fetch.
-    If so much waits that they may have stopped fetching, the age of the longest wait stands in for it."""
+    """Returns the age of a queue's oldest message, or None if the broker does not report it; workers then report the age of
+    what they fetch. If so many messages are parked that workers may have stopped fetching, returns the age of the longest wait
+    instead."""
     may_have_paused = consumer["parked_full"] or consumer["waiting"] >= PAUSING_KEYS
     if queue.oldest_s is None and queue.waiting != 0 and may_have_paused:
         return consumer["key_ages_s"].get("waiting")
@@ -186,9 +199,9 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
             gaps += [f"queue {queue_of(topic)} is missing"] if consumer["worker_seen_age_s"] is not None else []
         elif consumer["worker_seen_age_s"] is not None or broker.topic(topic).state != "missing":
             gaps.append(f"it has no queue for {topic}, and never gets the events that are published meanwhile")
-    found = [old for one in states if (old := backlog_old(one.name, backlog_age_s(consumer, one), one.keep_s))]
+    problems = [old for state in states if (old := backlog_old(state.name, backlog_age_s(consumer, state), state.keep_s))]
     if gaps:
-        found.append(
+        problems.append(
             Trouble(
                 "topic_unavailable",
                 f"the lag is unknown: {', '.join(gaps)}",
@@ -196,12 +209,12 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
                 "that fills a queue declares it. Unread messages of a deleted one are lost",
             )
         )
-    elif any(one.waiting is None for one in states):
+    elif any(state.waiting is None for state in states):
         consumer["uncounted"] = True
     else:
-        consumer["lag"] = consumer["lag_shares"] = sum(one.waiting or 0 for one in states)
-    consumer["troubles"] += map(troubles.as_json, found)
-    return max((one.oldest_s or 0.0 for one in states), default=0.0)
+        consumer["lag"] = consumer["lag_shares"] = sum(state.waiting or 0 for state in states)
+    consumer["troubles"] += map(troubles.as_json, problems)
+    return max((state.oldest_s or 0.0 for state in states), default=0.0)
 
 
 def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s: float) -> Iterator[Risk]:
@@ -215,35 +228,35 @@ def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s
         queues = queues_for(broker, topic)
         assert queues is not None
         if (state := queues.state(group(), topic)) is not None:
-            yield from _of_queue(consumer, state, outage_s)
+            yield from _queue_risks(consumer, state, outage_s)
         elif queue_of(topic) is None:
             yield Risk("error", "queue", f"it has no queue for {topic}", "run `bothends topics create`")
     if consumer.topics and not broker.features.positions:
-        yield from _of_unread(consumer, group(), broker)
+        yield from _unread_queue_risks(consumer, group(), broker)
 
 
-def _of_unread(consumer: Consumer, group: str, broker: Broker) -> Iterator[Risk]:
+def _unread_queue_risks(consumer: Consumer, group: str, broker: Broker) -> Iterator[Risk]:
     notes: list[str] = []
     for topic, state in unread(consumer, group, broker, notes.append).items():
         yield Risk(
             "warning", "unread-queue", f"it no longer reads {topic}, and its queue {state.name} goes on filling", UNREAD_FIX
         )
-    yield from (Risk("unknown", "unread-queue", one, "run this command with the right to list queues") for one in notes)
+    yield from (Risk("unknown", "unread-queue", note, "run this command with the right to list queues") for note in notes)
 
 
-def _of_queue(consumer: Consumer, state: QueueState, outage_s: float) -> Sequence[Risk]:
-    found = list(state.risks)
+def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequence[Risk]:
+    queue_risks = list(state.risks)
     if state.broken:
-        found.append(_refused(ConfigError(f"{state.name}: {state.broken}")))
+        queue_risks.append(_refused(ConfigError(f"{state.name}: {state.broken}")))
     try:
         if consumer.ordered:
             check_order(consumer.name, state)
     except ConfigError as error:
-        found.append(_refused(error))
+        queue_risks.append(_refused(error))
     if consumer.ordered and state.disorder is not None:
-        found.append(state.disorder._replace(level="error"))
+        queue_risks.append(state.disorder._replace(level="error"))
     if state.keep_s is not None and state.keep_s < outage_s:
-        found.append(
+        queue_risks.append(
             Risk(
                 "warning",
                 "retention",
@@ -251,7 +264,7 @@ def _of_queue(consumer: Consumer, state: QueueState, outage_s: float) -> Sequenc
                 f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage",
             )
         )
-    return found
+    return queue_risks
 
 
 def _refused(error: ConfigError) -> Risk:

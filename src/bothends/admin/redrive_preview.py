@@ -1,4 +1,4 @@
-"""Predicts what a redrive does with each dead letter, by the rules of the redrive itself. Changes nothing."""
+"""Predicts what a redrive would do with each dead letter, using the same rules as the redrive itself. Changes nothing."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ __all__ = ["Preview", "expired_requests", "preview"]
 
 
 class Preview(NamedTuple):
-    """The ids of dead letters, each in one field."""
+    """The predicted result of a redrive. The id of each dead letter appears in exactly one field."""
 
     ready: list[int]
     overtaken: list[int]
     refused: dict[int, str]
-    """With the reason of each."""
+    """The reason for each dead letter that would be refused."""
     needless: list[int]
-    """Their message was handled, or waits for its run, already."""
+    """Dead letters whose message was already handled, or is already waiting to run."""
     expired: list[int]
     """Requests that will be answered with ``expired``, and not carried out."""
     unsure: int
-    """How many of ``overtaken`` are so only perhaps."""
+    """How many of ``overtaken`` are only assumed to be overtaken, because that could not be checked."""
 
 
 def preview(
@@ -38,7 +38,7 @@ def preview(
     decisions: Mapping[str, Decision],
     read_max: int = READ_MAX,
 ) -> Steps[Preview]:
-    """Sorts ``letters`` by what a redrive with these ``decisions`` would do now."""
+    """Classifies ``letters`` by what a redrive with these ``decisions`` would do with them now."""
     inbox = yield from dead_letter_rows.inbox_matches(admin, [letter.id for letter in letters])
     over = set((yield from expired_requests(console, admin, letters)))
     refused = dict[int, str]()
@@ -56,7 +56,7 @@ def preview(
         else:
             runs.append(letter)
     parts = yield from sorting(admin, console.broker_of, runs, read_max)
-    ready, overtaken = ([letter.id for letter in some] for some in (parts.ready, parts.overtaken))
+    ready, overtaken = ([letter.id for letter in group] for group in (parts.ready, parts.overtaken))
     return Preview(ready, overtaken, refused, needless, expired, parts.unsure)
 
 
@@ -64,16 +64,17 @@ def expired_requests(console: Console, admin: AdminSteps, letters: Sequence[Dead
     """Returns the ids of the dead letters that are requests, and whose deadline would keep them from being carried out."""
     declared = {name: console.declared(name) for name in {letter.consumer for letter in letters}}
     commands = {(name, type_) for name, consumer in declared.items() if consumer is not None for type_ in consumer.commands}
-    found = []
+    expired = []
     for letter in letters:
         if (letter.consumer, letter.type) in commands and (yield from _has_expired(admin, letter)):
-            found.append(letter.id)
-    return found
+            expired.append(letter.id)
+    return expired
 
 
 def _has_expired(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
-    """A request whose handler with ``effects=True`` has started once does not expire."""
-    if (found := (yield from dead_letter_rows.headers_unless_started(admin, letter.id))) is None:
+    """Returns whether a dead-lettered request is past its deadline. A request never expires once a handler with
+    ``effects=True`` has started it."""
+    if (row := (yield from dead_letter_rows.headers_unless_started(admin, letter.id))) is None:
         return False
-    headers, now = found
+    headers, now = row
     return is_over(dict(headers), now)

@@ -47,12 +47,12 @@ def _describe_state(row: RequestRow) -> str:
 
 
 def command_findings(console: Console, service: str | None, unreachable: set[str]) -> list[HealthFinding]:
-    """Finds commands without a receiver in the application, and requests of the last hour that got no reply at all. The
-    databases of the services in ``unreachable`` are not asked."""
+    """Finds commands without a receiver in the application, and requests of the last hour that got no reply at all. Skips the
+    databases of the services in ``unreachable``."""
     app = console.app
     received = {type for consumer in app.declared() for type in consumer.handlers}
-    known = {event.type: event for one in app.chosen(service) for event in known_events(one) if event.command}
-    found = [
+    known = {event.type: event for chosen in app.chosen(service) for event in known_events(chosen) if event.command}
+    findings = [
         HealthFinding(
             f"command {type}",
             "no consumer receives it, so it is never carried out",
@@ -61,11 +61,11 @@ def command_findings(console: Console, service: str | None, unreachable: set[str
         for type, event in known.items()
         if type not in received and (event.receiver is None or event.receiver in app.settings)
     ]
-    for one in app.chosen(service):
-        if one.replies is not None and one.name not in unreachable:
-            database = console.database(one)
-            found += database.ask(_unanswered(database.store.admin, one.source))
-    return found
+    for chosen in app.chosen(service):
+        if chosen.replies is not None and chosen.name not in unreachable:
+            database = console.database(chosen)
+            findings += database.ask(_unanswered(database.store.admin, chosen.source))
+    return findings
 
 
 def _unanswered(admin: AdminSteps, source: str) -> Steps[list[HealthFinding]]:

@@ -1,4 +1,4 @@
-"""Sets a consumer's positions, and predicts what that does."""
+"""Resets a consumer's positions at the broker, and predicts the effects of a reset."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ __all__ = ["LOOKED_AT_MAX", "Effect", "Move", "effect", "moves", "reset", "targe
 LOOKED_AT_MAX = 100_000
 """Largest number of records that are read to predict the result of a reset."""
 _LOOK_S, _WATCH_LEASE_S = 0.1, 4.0
-"""Seconds between two looks at the heartbeats, and the lease of that watch."""
+"""Seconds between two reads of the workers' heartbeats, and the lease of the session watch that reads them."""
 Note = Callable[[], Steps[None]]
 
 
@@ -47,7 +47,8 @@ class Move(NamedTuple):
         return self.lag.as_json() | {"to": self.to}
 
     def recovers(self, consumer: Recorded) -> bool:
-        """Returns whether the broker has lost the position, so that nobody knows which of its records the consumer has read."""
+        """Returns whether this change recovers from a position that the broker has lost, so that it is unknown which records
+        the consumer has read."""
         position = self.lag.position
         return self.lag.topic in consumer.topics and (position < 0 or (self.to < position and not self.lag.has(position)))
 
@@ -56,19 +57,19 @@ class Effect(NamedTuple):
     """Counts what a reset would do with the records between the old and the new positions."""
 
     again: int = 0
-    """Will be handled, although they are before the old position."""
+    """Records that will be handled, although they are before the old position."""
     dropped: int = 0
-    """Will be read again and dropped, since the inbox has them."""
+    """Records that will be read again and dropped as duplicates, since the inbox has them."""
     skipped: int = 0
-    """Will never be handled."""
+    """Records that will never be handled."""
     whole: bool = True
-    """Whether all records were read, within the limit."""
+    """Whether all records were counted before ``LOOKED_AT_MAX`` was reached."""
     forgotten: int = 0
-    """Are among ``again``, and so old that the inbox may have forgotten them."""
+    """Records in ``again`` that are so old that their inbox rows may have been purged."""
     doubtful: int = 0
-    """Are as old, and become dead letters, since the position was lost."""
+    """Records that are as old as those in ``forgotten``, but become dead letters because the position was lost."""
     ignored: int = 0
-    """Have no handler, and are in none of the other counts."""
+    """Records without a handler. They are in none of the other counts."""
 
 
 def target(text: str) -> StartAt | int:
@@ -105,12 +106,13 @@ def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt
         starts = {Partition(lag.topic, lag.partition): to}
     else:
         starts = broker.starts(topics, to)
-    found = [Move(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
-    return [move for move in found if move.lag.position != move.to]
+    changes = [Move(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
+    return [move for move in changes if move.lag.position != move.to]
 
 
 def effect(database: Database, broker: Broker, consumer: Recorded, declared: Consumer | None, moves: Sequence[Move]) -> Effect:
-    """Reads the records between the positions, at most ``LOOKED_AT_MAX``, and looks them up in the inbox."""
+    """Predicts what a position reset would do. Reads the records between the old and the new positions, at most
+    ``LOOKED_AT_MAX``, and looks them up in the inbox."""
     admin = database.store.admin
     counts = Counter[str]()
     looked_at = 0
@@ -131,10 +133,12 @@ def effect(database: Database, broker: Broker, consumer: Recorded, declared: Con
                 return Effect(whole=False, **counts)
             looked_at += len(page)
             messages = [_message(declared, record if note is None else note.as_then(record)) for record in page]
-            names = [None if one is None else (one.source, one.id) for one in messages]
+            names = [None if message is None else (message.source, message.id) for message in messages]
             known = database.ask(database.store.inbox.known(consumer.id, [name for name in names if name is not None]))
-            new = [(record, one) for record, one, name in zip(page, messages, names, strict=True) if name not in known]
-            unknown = [record for record, one in new if declared is None or one is None or one.type in declared.handlers]
+            new = [(record, message) for record, message, name in zip(page, messages, names, strict=True) if name not in known]
+            unknown = [
+                record for record, message in new if declared is None or message is None or message.type in declared.handlers
+            ]
             counts.update(ignored=len(new) - len(unknown))
             old = sum(0 < record.timestamp_ms <= 1000 * forgotten_until for record in unknown)
             if to > before:
@@ -158,11 +162,12 @@ def _message(declared: Consumer | None, record: Record) -> Message | None:
 def reset(
     database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor, to: StartAt | int
 ) -> None:
-    """Sets the positions, and writes the audit row. Events that it skips do not count as missing. Records that it reads
-    again after their position was lost are old copies. ``to`` is the target of the ``moves``.
+    """Sets a consumer's positions, and writes the audit row. Skipped events do not count as missing. Records that are read
+    again after their position was lost are marked as old copies. ``to`` is the target of the ``moves``.
 
-    Raises Refused while a handler runs, although its worker may have left the group. A run that this does not see, as that of
-    a frozen worker, cannot commit afterwards: it would do so out of order."""
+    Raises OperatorCommandRefused while a handler runs, even if its worker has left the group. A run that this check misses,
+    such as that of a frozen worker, is prevented from committing afterwards, since it would commit out of order.
+    """
     if busy := _busy_workers(database, consumer):
         raise Refused(
             f"a handler of {consumer.name} still runs in {', '.join(busy[:3])} (host:process:start); stop its workers, and "
@@ -171,17 +176,18 @@ def reset(
     admin = database.store.admin
     notes = list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
-        own = [move for move in moves if move.lag.topic == topic]
-        lost = [move.lag.partition for move in own if move.recovers(consumer)]
-        back = [move for move in own if not move.recovers(consumer) and move.to < move.lag.position]
+        topic_moves = [move for move in moves if move.lag.topic == topic]
+        lost = [move.lag.partition for move in topic_moves if move.recovers(consumer)]
+        back = [move for move in topic_moves if not move.recovers(consumer) and move.to < move.lag.position]
         chosen = [move.lag.partition for move in back]
         database.transact(partial(answered.note_recovery, admin, consumer.id, topic, lost=lost, chosen=chosen))
-        notes += _skipping(database, broker, consumer, own, to)
+        notes += _steps_for_skipped_events(database, broker, consumer, topic_moves, to)
         if back:
-            notes += _going_back(database, broker, consumer, back)
+            notes += _steps_for_rewind(database, broker, consumer, back)
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
-        database.transact(partial(_void_markers, database.store, consumer))  # at once, since the next move may fail
+        # Void the start markers after each move, since the next move may fail.
+        database.transact(partial(_void_markers, database.store, consumer))
     for note in notes:
         database.transact(note)
     detail = {"moves": [move.as_json() for move in moves[:100]]}
@@ -189,15 +195,21 @@ def reset(
 
 
 def _busy_workers(database: Database, consumer: Recorded) -> list[str]:
-    """Returns the workers that run a handler. Behind a pooler a killed one seems to, until somebody has watched its heartbeats
-    stand still. All who watch may be stopped, so this does it, until each heartbeat has changed or is gone."""
+    """Returns the workers that are running a handler of the consumer.
+
+    Behind a pooler, a killed worker looks busy until some process has observed that its heartbeat has stopped. All other
+    observers may be stopped, so this function watches until each heartbeat has changed or is gone.
+    """
     store = database.store
     watch = SessionWatch(_WATCH_LEASE_S)
     began_s = time.monotonic()
     still = set(database.ask(store.sessions.heartbeats()))
     while True:
         busy = sorted({run.worker for run in database.ask(store.inbox.markers(consumer.id, "")) if run.is_working})
-        if not (busy and still) or time.monotonic() - began_s > 2 * max(one.lease_s for one in still) + _WATCH_LEASE_S:
+        if (
+            not (busy and still)
+            or time.monotonic() - began_s > 2 * max(heartbeat.lease_s for heartbeat in still) + _WATCH_LEASE_S
+        ):
             return busy
         database.ask(store.sessions.end_frozen(watch, time.monotonic))
         time.sleep(_LOOK_S)
@@ -210,7 +222,7 @@ def _void_markers(store: Store, consumer: Recorded) -> Steps[None]:
         yield from store.inbox.void(worker, [run.id for run in runs if run.worker == worker])
 
 
-def _skipping(
+def _steps_for_skipped_events(
     database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], target: StartAt | int
 ) -> list[Note]:
     """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
@@ -227,30 +239,30 @@ def _skipping(
     if topic not in consumer.topics or (spans and not has_manifests(broker, topic)):
         return by_time
     names, whole = _names_in(broker, topic, spans)
-    return [partial(answered.note_dropped, admin, consumer.id, some) for some in names] if whole else by_time
+    return [partial(answered.note_dropped, admin, consumer.id, page) for page in names] if whole else by_time
 
 
-def _going_back(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Note]:
-    """Returns the steps that record that events of one topic are no longer passed over. Those without a handler were never
-    looked for, so their time is no longer verified."""
+def _steps_for_rewind(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Note]:
+    """Returns the steps that record that events of one topic are no longer skipped after a rewind. Events without a handler
+    were never looked up in the inbox, so if there were any, verification starts again from now."""
     admin = database.store.admin
     topic = moves[0].lag.topic
     names, _ = _names_in(broker, topic, [(lag.partition, to, lag.position) for lag, to in moves])
-    notes: list[Note] = [partial(answered.forget_dropped, admin, consumer.id, some) for some in names]
+    notes: list[Note] = [partial(answered.forget_dropped, admin, consumer.id, page) for page in names]
     if database.ask(answered.answered(admin, consumer.id)).ignored:
         notes.append(partial(verify_from_now, admin, consumer.id, topic))
     return notes
 
 
 def _names_in(broker: Broker, topic: str, spans: Sequence[tuple[int, int, int]]) -> tuple[list[list[tuple[str, str]]], bool]:
-    """Returns the names of the events in these ranges of offsets, in pages, and whether these are all. A resent copy says
-    nothing about its event: it may be for another consumer."""
-    found: list[list[tuple[str, str]]] = []
+    """Returns the (source, id) of the events in these offset ranges, in pages, and whether all were read. Resent copies are
+    left out, since a copy may be addressed to another consumer."""
+    names: list[list[tuple[str, str]]] = []
     looked_at = 0
     for page in (page for span in spans for page in pages(broker, topic, *span)):
         looked_at += len(page)
         if looked_at > LOOKED_AT_MAX:
-            return found, False
+            return names, False
         messages = (_message(None, record) for record in page if resent.HEADER not in dict(record.headers))
-        found.append([(one.source, one.id) for one in messages if one is not None])
-    return found, True
+        names.append([(message.source, message.id) for message in messages if message is not None])
+    return names, True

@@ -1,4 +1,4 @@
-"""Lists the runs of handlers, tasks and jobs that are going on now."""
+"""Lists the handlers, tasks and jobs that are running now."""
 
 from __future__ import annotations
 
@@ -19,65 +19,67 @@ __all__ = ["add_to_status", "longest_first", "runs", "traced", "which"]
 
 _LONGEST_SHOWN, _AMONG_MAX = 5, 100
 _UNDECLARED_S = 3_600.0
-"""Stands for the timeout of a consumer that has left the code."""
+"""The timeout that is assumed for a consumer that was removed from the code."""
 
 
 def runs(console: Console, database: Database, consumer: str | None = None, service: str | None = None) -> list[Run]:
-    """Returns the runs of the consumer with this full name, or of all that the application or ``service`` has here."""
-    own = {row: declared for row, owner, declared in console.owned(database) if owner in console.app.chosen(service)}
+    """Returns the handler runs in progress for the consumer with this full name, or for all consumers of the application or
+    ``service`` in this database."""
+    consumers = {row: declared for row, owner, declared in console.owned(database) if owner in console.app.chosen(service)}
     if consumer is not None:
-        row = by_name(list(own), consumer)
-        own = {} if row is None else {row: own[row]}
-    return _read(console, database, own)[0]
+        row = by_name(list(consumers), consumer)
+        consumers = {} if row is None else {row: consumers[row]}
+    return _read(console, database, consumers)[0]
 
 
 def add_to_status(
     console: Console, database: Database, own: dict[Recorded, Consumer | None], rows: list[ConsumerStatus]
 ) -> None:
-    """Adds to the status of each consumer how many runs it has, and the longest of its long ones."""
-    found, is_cut = _read(console, database, own)
+    """Adds to each consumer's status the number of handler runs in progress, and the longest of those that have lasted at least
+    ``LONG_S``."""
+    all_runs, is_cut = _read(console, database, own)
     for row in rows:
-        mine = [one for one in found if one["consumer"] == row["consumer"]]
-        row["running"] = at_least(len(mine), is_cut)
-        row["long_runs"] = [one for one in mine[:_LONGEST_SHOWN] if one["age_s"] >= LONG_S]
+        consumer_runs = [run for run in all_runs if run["consumer"] == row["consumer"]]
+        row["running"] = at_least(len(consumer_runs), is_cut)
+        row["long_runs"] = [run for run in consumer_runs[:_LONGEST_SHOWN] if run["age_s"] >= LONG_S]
         row["capped"] = capped_names(row)
 
 
 def traced(console: Console, database: Database, event_id: str) -> list[dict[str, Any]]:
-    """Returns the long runs of one event, as entries of its trace."""
+    """Returns the long-running handler calls for one event, as entries of its trace."""
     return [
         {
             "where": "running",
-            "at": one["began_at"],
-            "consumer": one["consumer"],
-            "source": one["source"],
-            "attempt": one["attempt"],
-            "worker": one["worker"],
+            "at": run["began_at"],
+            "consumer": run["consumer"],
+            "source": run["source"],
+            "attempt": run["attempt"],
+            "worker": run["worker"],
         }
-        for one in runs(console, database)
-        if one["message_id"] == event_id and one["age_s"] >= LONG_S and one["worker_alive"]
+        for run in runs(console, database)
+        if run["message_id"] == event_id and run["age_s"] >= LONG_S and run["worker_alive"]
     ]
 
 
-def longest_first(found: Sequence[Run]) -> list[Run]:
-    return sorted(found, key=lambda one: -one["age_s"])
+def longest_first(all_runs: Sequence[Run]) -> list[Run]:
+    return sorted(all_runs, key=lambda run: -run["age_s"])
 
 
 def which(run: Run) -> str:
-    """Says for people which message runs."""
+    """Describes, for display, which message or messages a run is handling."""
     if run["message_id"] is None:
         return f"one of {amount(run['messages'], 'message')}"
     return str(run["message_id"]) + (f" and {run['messages'] - 1} more" if run["messages"] > 1 else "")
 
 
-def _read(console: Console, database: Database, own: dict[Recorded, Consumer | None]) -> tuple[list[Run], bool]:
-    """Returns the runs, and whether there may be more."""
-    markers = database.ask(database.store.running.begun([row.id for row in own])) if own else []
-    rows = {row.id: row for row in own}
-    found = []
-    # A worker never runs a message twice at once, so of two such markers the older one is left over.
-    for marker in {(one.consumer, one.worker, one.names): one for one in reversed(markers)}.values():
-        declared = own[row := rows[marker.consumer]]
+def _read(console: Console, database: Database, consumers: dict[Recorded, Consumer | None]) -> tuple[list[Run], bool]:
+    """Returns the runs in progress according to the start markers, and whether there may be more."""
+    markers = database.ask(database.store.running.begun([row.id for row in consumers])) if consumers else []
+    rows = {row.id: row for row in consumers}
+    active = []
+    # A worker never runs a message twice at once. So if two markers name the same worker and messages, the older one is stale.
+    for marker in {(begun.consumer, begun.worker, begun.names): begun for begun in reversed(markers)}.values():
+        declared = consumers[row := rows[marker.consumer]]
         if goes_on(
             worker_lives=marker.worker_lives,
             names_call=marker.call is not None or len(marker.names) == 1,
@@ -85,8 +87,8 @@ def _read(console: Console, database: Database, own: dict[Recorded, Consumer | N
             age_s=marker.age_s,
             longest_s=_longest_s(console, declared),
         ):
-            found.append(_run(row.name, marker))
-    return longest_first(found), len(markers) >= MARKERS_MAX
+            active.append(_run(row.name, marker))
+    return longest_first(active), len(markers) >= MARKERS_MAX
 
 
 def _longest_s(console: Console, declared: Consumer | None) -> float:
@@ -94,7 +96,8 @@ def _longest_s(console: Console, declared: Consumer | None) -> float:
 
 
 def _run(consumer: str, marker: Begun) -> Run:
-    """A marker without a call tells only the ids of its messages."""
+    """Converts a start marker to the status entry of a run. A marker without call details gives only the ids of its
+    messages."""
     call = marker.call
     names = marker.names
     source, id = (call.source, call.id) if call else names[0] if len(names) == 1 else (None, None)
@@ -106,7 +109,7 @@ def _run(consumer: str, marker: Begun) -> Run:
         "source": source,
         "message_id": id,
         "messages": call.messages if call else len(names),
-        "one_of": [one for _, one in names[:_AMONG_MAX]] if id is None else [],
+        "one_of": [message_id for _, message_id in names[:_AMONG_MAX]] if id is None else [],
         "attempt": call.attempt if call else None,
         "began_at": f"{datetime.fromisoformat(marker.opened_at) + timedelta(seconds=after_s):%Y-%m-%dT%H:%M:%S.%fZ}",
         "age_s": round(max(0.0, marker.age_s - after_s), 1),

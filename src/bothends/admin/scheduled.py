@@ -1,4 +1,4 @@
-"""Lists timers and delayed events by their due time, and finds one of them."""
+"""Lists timers and delayed events by their due time, and looks them up by id or name."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ __all__ = [
 ]
 
 Places = Mapping[Database, Sequence[str]]
-"""Databases, each with the sources whose events are meant."""
+"""The databases to search, each with the sources whose events to include."""
 State = Literal["waiting", "in_outbox", "task_cancelled"]
 _KINDS: tuple[Kind, ...] = get_args(Kind)
 
@@ -77,7 +77,8 @@ class Page(TypedDict):
 
 
 class Search(NamedTuple):
-    """Times are as people type them: with a zone, or a duration from now."""
+    """Filters timers and delayed events by due time, key and name. Times are as an operator types them: with a zone, or as a
+    duration from now."""
 
     since: str | None = None
     until: str | None = None
@@ -86,12 +87,15 @@ class Search(NamedTuple):
 
 
 class Found(NamedTuple):
+    """A timer or a delayed event, with the database in which it was found."""
+
     database: Database
     entry: Entry
 
 
 class _Cursor(NamedTuple):
-    """The list is in the order of these fields. Without a ``position`` it goes on after all that is due at that time."""
+    """A position in the list of scheduled events, which is sorted by these fields. Without a ``position``, the list continues
+    after everything that is due at ``due_s``."""
 
     due_s: float
     service: str = ""
@@ -100,12 +104,14 @@ class _Cursor(NamedTuple):
 
 
 def places(console: Console, databases: Sequence[Database], service: str | None = None, source: str | None = None) -> Places:
-    """Returns the sources of the application's services, or ``source`` alone. Other applications may share a database."""
+    """Returns, for each database, the sources of the application's services, or only ``source`` if it is given. Other
+    applications may share a database."""
     return {database: [source] if source else console.sources(database, service) for database in databases}
 
 
 def page(where: Places, search: Search, limit: int, after: str | None = None) -> Page:
-    """Returns the first ``limit`` entries of a bounded search. Raises ConfigError for a wrong time or ``after``."""
+    """Returns one page of at most ``limit`` timers and delayed events, ordered by due time. The search is bounded, so it may
+    stop early at ``searched_until``. Raises ConfigError for an invalid time or ``after``."""
     if not where:
         return {"scheduled": [], "next": None, "searched_until": None, "notes": []}
     cursor = _decode_cursor(after) if after else _Cursor(-1.0)
@@ -114,26 +120,26 @@ def page(where: Places, search: Search, limit: int, after: str | None = None) ->
     since_s = max(cursor.due_s, _parse_time(search.since, now_s) if search.since else 0.0)
     until_s = _parse_time(search.until, now_s) if search.until else LAST_S
     wanted = Wanted((), since_s, until_s, search.key, search.name)
-    end_s = min(one.ask(scheduled_rows.search_end(one.store.admin, wanted)) for one in where)
-    found: list[Found] = []
+    end_s = min(database.ask(scheduled_rows.search_end(database.store.admin, wanted)) for database in where)
+    matches: list[Found] = []
     for database, sources in where.items():
         wanted = wanted._replace(sources=sources, until_s=end_s)
         for kind in _KINDS:
             passed = _passed_by(cursor, database, kind) if since_s == cursor.due_s else None
             entries = database.ask(scheduled_rows.page(database.store.admin, kind, wanted, limit + 1, passed))
-            found += [Found(database, entry) for entry in entries]
-    found.sort(key=lambda one: (one.entry.due_s, one.database.name, one.entry.kind))
-    is_cut = len(found) <= limit and end_s < until_s
-    following = _cursor_of(found[limit - 1]) if len(found) > limit else _Cursor(end_s) if is_cut else None
+            matches += [Found(database, entry) for entry in entries]
+    matches.sort(key=lambda match: (match.entry.due_s, match.database.name, match.entry.kind))
+    is_cut = len(matches) <= limit and end_s < until_s
+    following = _cursor_of(matches[limit - 1]) if len(matches) > limit else _Cursor(end_s) if is_cut else None
     return {
-        "scheduled": described(found[:limit]),
+        "scheduled": described(matches[:limit]),
         "next": None if following is None else base64.urlsafe_b64encode(msgspec.json.encode(following)).decode(),
         "searched_until": rfc3339(end_s) if is_cut else None,
         "notes": [
-            f"over {SCAN_MAX:,} events wait in the outbox of {one.name}; delayed events behind them are not listed until a "
+            f"over {SCAN_MAX:,} events wait in the outbox of {outbox.name}; delayed events behind them are not listed until a "
             "relay has read that far"
-            for one in where
-            if one.ask(scheduled_rows.has_unsearched_events(one.store.admin))
+            for outbox in where
+            if outbox.ask(scheduled_rows.has_unsearched_events(outbox.store.admin))
         ],
     }
 
@@ -145,9 +151,9 @@ def _passed_by(cursor: _Cursor, database: Database, kind: Kind) -> Position | Li
     return cursor.position if (database.name, kind) == (cursor.service, cursor.kind) else None
 
 
-def _cursor_of(found: Found) -> _Cursor:
-    entry = found.entry
-    return _Cursor(entry.due_s, found.database.name, entry.kind, Position(entry.seq, entry.source, entry.timer or ""))
+def _cursor_of(match: Found) -> _Cursor:
+    entry = match.entry
+    return _Cursor(entry.due_s, match.database.name, entry.kind, Position(entry.seq, entry.source, entry.timer or ""))
 
 
 def _decode_cursor(text: str) -> _Cursor:
@@ -178,51 +184,55 @@ def _parse_time(text: str, now_s: float) -> float:
 
 
 def find(where: Places, id: str | None, timer: str | None, version: str = "") -> Found | None:
-    """Returns the timer of this name, or else the first entry with this id. Raises ConfigError if several sources have one.
+    """Returns the timer with the name ``timer``, or else the first scheduled event with this id. Raises ConfigError if several
+    sources have a match.
 
-    A ``version`` has the due time, with which an index finds an id. The entry need not have that version."""
+    ``version`` contains the due time, which lets an index find the id. The returned entry need not have that version.
+    """
     if id is None and timer is None:
         raise ConfigError("nothing is named; give the id of an event, or the name of a timer")
     due_s = unix_of(version.partition("-")[0])
-    found = _search(where, id, timer, due_s) or (_search(where, id, timer, None) if due_s is not None else [])
-    owners = sorted({(one.database.name, one.entry.source) for one in found})
+    matches = _search(where, id, timer, due_s) or (_search(where, id, timer, None) if due_s is not None else [])
+    owners = sorted({(match.database.name, match.entry.source) for match in matches})
     if len(owners) > 1:
         choices = " or ".join(f"--service {service} --source {source}" for service, source in owners)
         raise ConfigError(f"{timer or id!r} is scheduled by several services; add {choices}")
-    return next(iter(found), None)
+    return next(iter(matches), None)
 
 
 def _search(where: Places, id: str | None, timer: str | None, due_s: float | None) -> list[Found]:
-    found: list[Found] = []
+    matches: list[Found] = []
     for database, sources in where.items():
         admin = database.store.admin
         entries = [] if timer is None else database.ask(scheduled_rows.with_timer_name(admin, sources, timer))
         if not entries and id is not None:
             wanted = Wanted(sources) if due_s is None else Wanted(sources, due_s - 0.001, due_s + 0.001)
             entries = database.ask(scheduled_rows.with_id(admin, _KINDS, wanted, id))
-        found += [Found(database, entry) for entry in entries]
-    return found
+        matches += [Found(database, entry) for entry in entries]
+    return matches
 
 
 def version_of(entry: Entry) -> str:
-    """Names an entry as it is now. It changes when a timer is set again, and not when a relay moves an event."""
+    """Returns a token for the current state of a timer or delayed event. It changes when a timer is set again, but not when a
+    relay moves an event between tables."""
     return f"{entry.due_s:.6f}-{zlib.crc32(repr((entry.id, entry.source, entry.time)).encode()):08x}"
 
 
-def content_of(found: Found) -> Content:
-    """Returns body and headers, redacted. Raises NotThere if the entry has gone meanwhile."""
-    content = found.database.ask(scheduled_rows.content_of(found.database.store.admin, found.entry))
+def content_of(match: Found) -> Content:
+    """Returns the redacted body and headers of a timer or delayed event. Raises OperatorTargetNotFound if it has gone
+    meanwhile."""
+    content = match.database.ask(scheduled_rows.content_of(match.database.store.admin, match.entry))
     if content is None:
         raise NotThere("it has just been published, cancelled or set again; look at the list again")
     return content
 
 
-def described(found: Sequence[Found]) -> list[Scheduled]:
-    databases = dict.fromkeys(one.database for one in found)
-    now_s = {one: one.ask(scheduled_rows.now_s(one.store.admin)) for one in databases}
+def described(matches: Sequence[Found]) -> list[Scheduled]:
+    databases = dict.fromkeys(match.database for match in matches)
+    now_s = {database: database.ask(scheduled_rows.now_s(database.store.admin)) for database in databases}
     cancelled: set[tuple[Database, str, str]] = set()
     for database in databases:
-        if ids := [entry.id for its, entry in found if its is database and entry.type == TASK_TYPE]:
+        if ids := [entry.id for entry_database, entry in matches if entry_database is database and entry.type == TASK_TYPE]:
             cancelled |= {(database, *call) for call in database.ask(tasks.cancelled(database.store.admin, ids))}
     return [
         {
@@ -242,7 +252,7 @@ def described(found: Sequence[Found]) -> list[Scheduled]:
             "error": entry.error,
             "version": version_of(entry),
         }
-        for database, entry in found
+        for database, entry in matches
     ]
 
 

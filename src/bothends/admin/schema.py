@@ -30,15 +30,15 @@ _NOUNS: dict[RowKind, tuple[str, str | None]] = {
     "audit": ("audit row", None),
     "kept": ("page of kept events", "pages of kept events"),
 }
-"""For one row of each kind, and for several."""
+"""The singular and, if it is irregular, the plural for each kind of row."""
 _LATER = "the tables and columns of the later versions, with their contents"
 
 
 class Tables(NamedTuple):
-    """The tables of one outbox."""
+    """The bothends tables in one database schema, as the target of schema commands."""
 
     service: str
-    """One of the services that use it."""
+    """The name of one of the services that use these tables."""
     store: Store
     by_message: bool
     """Whether ``relay_source`` is ``message``."""
@@ -46,17 +46,17 @@ class Tables(NamedTuple):
 
 def tables_of(app: App, service: str | None) -> list[Tables]:
     """Returns each outbox of the application, or of one service, once."""
-    found: dict[tuple[str, str], Tables] = {}
-    for one in app.chosen(service):
-        key = (need_database(app.settings[one.name]), one.schema)
-        if key not in found:
-            found[key] = Tables(one.name, open_store(*key), app.settings[one.name].relay_source == "message")
-    return list(found.values())
+    tables: dict[tuple[str, str], Tables] = {}
+    for chosen in app.chosen(service):
+        key = (need_database(app.settings[chosen.name]), chosen.schema)
+        if key not in tables:
+            tables[key] = Tables(chosen.name, open_store(*key), app.settings[chosen.name].relay_source == "message")
+    return list(tables.values())
 
 
 def not_rolling(stores: Sequence[Store], to: int | None) -> list[str]:
-    """Returns a notice for each database whose workers and relays must be stopped before it goes to version ``to``. Raises
-    ConfigError if one of the databases cannot go there, so that none is changed."""
+    """Returns a notice for each database whose workers and relays must be stopped before it is migrated to version ``to``.
+    Raises ConfigError if any database cannot be migrated to that version, so that none is changed."""
     return [
         f"{mask(store.url)} allows no rolling upgrade: {schema.NOT_ROLLING}"
         for store in stores
@@ -65,15 +65,15 @@ def not_rolling(stores: Sequence[Store], to: int | None) -> list[str]:
 
 
 def apply(tables: Tables, to: int | None) -> dict[str, Any]:
-    """Brings the tables to version ``to``, or to the newest.
+    """Migrates the tables to version ``to``, or to the newest.
 
-    A slot is made with them if ``relay_source`` is ``message``, so that messages added before the first relay runs are kept.
-    With the last table the slots go, which would otherwise retain the write-ahead log for ever.
+    If ``relay_source`` is ``message``, also creates the replication slot, so that messages added before the first relay runs
+    are kept. Migrating to version 0 drops the slots, which would otherwise retain the write-ahead log for ever.
     """
     store = tables.store
     slot = None
-    found = schema.shape(store)
-    if to == 0 and store.dialect.has_log and schema.plan(store, found, to).steps:
+    shape = schema.shape(store)
+    if to == 0 and store.dialect.has_log and schema.plan(store, shape, to).steps:
         with closing(store.connect(name="bothends schema")) as connection:
             for messages in (False, True):
                 run(store.relay.log(messages=messages).slots.remove(), connection)
@@ -86,7 +86,7 @@ def apply(tables: Tables, to: int | None) -> dict[str, Any]:
         "database": mask(store.url),
         "applied": applied,
         "slot": slot,
-        "newer": found.version > found.latest,
+        "newer": shape.version > shape.latest,
     }
 
 
@@ -96,11 +96,11 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
     lost = []
     for store in stores:
         with closing(store.connect(name="bothends schema")) as connection:
-            found = schema.shape(store, connection=connection)
-            if found.start > to:
-                rows = run(_describe_contents(store.admin, found.start, to), connection)
+            shape = schema.shape(store, connection=connection)
+            if shape.start > to:
+                rows = run(_describe_contents(store.admin, shape.start, to), connection)
                 lost.append(
-                    f"{mask(store.url)} goes from version {found.version} down to {to} and loses "
+                    f"{mask(store.url)} goes from version {shape.version} down to {to} and loses "
                     f"{', '.join(rows) or 'tables that are empty'}."
                 )
     return lost
@@ -108,8 +108,10 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
 
 def _describe_contents(admin: AdminSteps, version: int, to: int) -> Steps[list[str]]:
     counts = yield from count_lost_contents(admin, version, to)
-    found = [amount(count, *_NOUNS[kind]) for kind, count in counts.items() if count]
+    descriptions = [amount(count, *_NOUNS[kind]) for kind, count in counts.items() if count]
     if to:
-        return [*found, _LATER]
+        return [*descriptions, _LATER]
     slots = yield from admin.slots()
-    return found + [f"the slot {row[0]} with {size(int(row[5] or 0))} of the log" for row in slots.rows if row[4] is not None]
+    return descriptions + [
+        f"the slot {row[0]} with {size(int(row[5] or 0))} of the log" for row in slots.rows if row[4] is not None
+    ]

@@ -1,6 +1,6 @@
-"""Reads the numbers of ``status`` from databases and brokers, so that they are known even if no relay or worker runs.
+"""Reads the figures of ``status`` from databases and brokers, so that they are known even if no relay or worker runs.
 
-Counts stop at a limit (see ``core/capped_counts.py``), so that ``status`` stays fast with a large backlog. Those of dead
+Counts stop at a limit (see ``core/capped_counts.py``), so that ``status`` stays fast with a large backlog. The counts of dead
 letters are exact.
 """
 
@@ -44,16 +44,18 @@ _TABLES_FIX = "`bothends schema status` shows the details"
 
 
 def read(console: Console, service: str | None, hooks: StatusHooks) -> AppStatus:
-    """Returns ``outboxes``, ``consumers``, ``abandoned`` groups, what is ``left_behind``, ``warnings``, and what is
-    ``unknown``. Consumers that only ``inbox.add`` has used are ``loops``: they have neither lag nor workers."""
-    reading = _Reading(console, service, hooks)
-    for one in console.app.chosen(service):
-        reading.add_service(one)
-    return reading.finish()
+    """Reads the status of the application, or of one service: ``outboxes``, ``consumers``, ``abandoned`` groups, what is
+    ``left_behind``, ``warnings``, and what is ``unknown``. Consumers that only ``inbox.add`` has used are listed as ``loops``;
+    they have neither lag nor workers."""
+    builder = _Reading(console, service, hooks)
+    for chosen in console.app.chosen(service):
+        builder.add_service(chosen)
+    return builder.finish()
 
 
 def unread(app: str, unknown: Sequence[HealthFinding]) -> AppStatus:
-    """Returns a status that has only what could not be read: as findings in ``unknown``, and as lines in ``problems``."""
+    """Returns an empty status that only reports what could not be read: as findings in ``unknown``, and as text in
+    ``problems``."""
     return {
         "app": app,
         "outboxes": [],
@@ -62,8 +64,8 @@ def unread(app: str, unknown: Sequence[HealthFinding]) -> AppStatus:
         "abandoned": {},
         "left_behind": [],
         "warnings": [],
-        "unknown": [one.as_json() for one in unknown],
-        "problems": [f"{one.where}: {one.what}" for one in unknown],
+        "unknown": [finding.as_json() for finding in unknown],
+        "problems": [f"{finding.where}: {finding.what}" for finding in unknown],
     }
 
 
@@ -112,7 +114,7 @@ class _Reading:
         placed = [(consumer, self._consumer_databases[consumer["consumer"]]) for consumer in self._consumers]
         for where, what in self._hooks.add_troubles(console, placed, self._outbox_databases).items():
             self._unknown.append(unreachable(where, what))
-        gone = {one["consumer"] for one in self._consumers if not (one["declared"] or one["worker_alive"])}
+        gone = {consumer["consumer"] for consumer in self._consumers if not (consumer["declared"] or consumer["worker_alive"])}
         self._left_behind += stranded(console, gone, self._owed)
         names = {name for consumer in console.app.declared() for name in console.names(consumer)}
         names |= {consumer["group"] for consumer in self._consumers if consumer["consumer"] in names}
@@ -124,36 +126,39 @@ class _Reading:
             "consumers": self._consumers,
             "loops": self._loops,
             "abandoned": abandoned,
-            "left_behind": [one.as_json() for one in self._left_behind],
-            "warnings": [one.as_json() for one in self._warnings],
+            "left_behind": [finding.as_json() for finding in self._left_behind],
+            "warnings": [finding.as_json() for finding in self._warnings],
         }
 
     def _read_outbox(self, service: Service, database: Database) -> OutboxStatus:
-        """Also notes what is left behind in its database."""
+        """Reads the status of a service's outbox. Also collects the pending work and the messages of undeclared consumers in
+        its database."""
         outbox = database.ask(outbox_status(database.store.admin))
         outbox["troubles"] += map(troubles.as_json, failovers.losses(self._console, service, database, self._unknown))
         self._owed[database] = database.ask(find_owed(database.store.admin, whole=False))
-        namesakes, strangers = _left_in(self._console, database, self._chosen)
+        namesakes, strangers = _find_left_behind(self._console, database, self._chosen)
         self._left_behind += namesakes
         self._warnings += strangers
         return {"name": service.name, "database": mask(database.store.url), **outbox}
 
     def _add_warnings(self, service: Service, database: Database, *, with_outbox: bool) -> None:
         app = self._console.app
-        ours = {name: app.full_name(one) for one in app.declared(service.name) for name in self._console.names(one)}
-        places = {**ours, service.name: service.name} | ({OUTBOX: f"outbox {service.name}"} if with_outbox else {})
+        full_names = {
+            name: app.full_name(consumer) for consumer in app.declared(service.name) for name in self._console.names(consumer)
+        }
+        places = {**full_names, service.name: service.name} | ({OUTBOX: f"outbox {service.name}"} if with_outbox else {})
         self._warnings += database.ask(warnings.stored(database.store.admin, places))
         self._warnings += warnings.declared(app.settings[service.name].group_prefix, app.declared(service.name))
 
     def _answering_broker(self, service: Service) -> Broker | None:
-        """Notes a broker that does not answer, once."""
+        """Returns the service's broker, or None if it does not answer. Adds one finding for each unreachable broker."""
         if (broker := self._console.broker_or_none(service)) is not None:
             self._brokers.append(broker)
             return broker
         url = mask(self._console.app.settings[service.name].broker_url or "")
-        silent = f"the broker {url or '(none configured)'} does not answer, so the lag is unknown"
-        if all(said.what != silent for said in self._unknown):
-            self._unknown.append(unreachable(service.name, silent))
+        description = f"the broker {url or '(none configured)'} does not answer, so the lag is unknown"
+        if all(finding.what != description for finding in self._unknown):
+            self._unknown.append(unreachable(service.name, description))
         return None
 
     def _add_consumer(self, consumer: ConsumerStatus, database: Database, broker: Broker | None) -> None:
@@ -169,38 +174,45 @@ class _Reading:
         self._consumer_databases[consumer["consumer"]] = database
 
 
-def _left_in(console: Console, database: Database, service: str | None) -> tuple[list[HealthFinding], list[HealthFinding]]:
-    """Leaves out the rows of this application's services that have another URL. It may lead to this database with another
-    role, or to a copy that has taken their messages along."""
+def _find_left_behind(
+    console: Console, database: Database, service: str | None
+) -> tuple[list[HealthFinding], list[HealthFinding]]:
+    """Returns findings and warnings about messages of consumers that belong to no service of this application. Ignores
+    consumers of this application's services that have another database URL: it may lead to this database with another role, or
+    to a copy that took their messages along."""
     rows = console.owned(database)
-    ours = tuple(map(console.prefix, console.app.services))
-    others = [row for row, owner, _ in rows if owner is None and not row.name.startswith(ours)]
+    prefixes = tuple(map(console.prefix, console.app.services))
+    others = [row for row, owner, _ in rows if owner is None and not row.name.startswith(prefixes)]
     return database.ask(left_behind(database.store.admin, others, console.started(database, service))) if others else ([], [])
 
 
 def _consumers_of(console: Console, service: Service, database: Database, hooks: StatusHooks) -> list[ConsumerStatus]:
-    """Returns the numbers of the service's consumers and jobs: those that have run, even if they have left the code since, and
-    those that have never started."""
+    """Returns the status of the service's consumers and jobs: those that have run, even if they were removed from the code
+    since, and those that have never started."""
     admin = database.store.admin
-    own = [(row, declared) for row, owner, declared in console.owned(database) if owner is service]
-    by_group = {row.group: declared for row, declared in own}
-    found = [(one, by_group.get(one["group"])) for one in database.ask(consumer_status(admin, [row.id for row, _ in own]))]
-    found += [
-        (never_started(console.app.full_name(one), one, database.ask(noted(admin))), one)
-        for one in console.app.declared(service.name)
-        if one not in by_group.values()
+    owned = [(row, declared) for row, owner, declared in console.owned(database) if owner is service]
+    by_group = {row.group: declared for row, declared in owned}
+    entries = [
+        (numbers, by_group.get(numbers["group"]))
+        for numbers in database.ask(consumer_status(admin, [row.id for row, _ in owned]))
+    ]
+    entries += [
+        (never_started(console.app.full_name(unstarted), unstarted, database.ask(noted(admin))), unstarted)
+        for unstarted in console.app.declared(service.name)
+        if unstarted not in by_group.values()
     ]
     consumers = []
-    for row, declared in found:
+    for row, declared in entries:
         consumers.append(consumer := _with_declaration(row, declared, database))
         hooks.add_numbers(consumer, database, declared, has_positions=console.has_positions(service))
-    running.add_to_status(console, database, dict(own), consumers)
+    running.add_to_status(console, database, dict(owned), consumers)
     limits.add_to_status(console, database, consumers)
     return consumers
 
 
 def _with_declaration(row: ConsumerNumbers, declared: Consumer | None, database: Database) -> ConsumerStatus:
-    """Adds what follows from the code. The fields that are filled in later get their places in the JSON here."""
+    """Completes a consumer's stored figures with what its declaration shows. Fields that are filled in later get defaults here,
+    which fixes their order in the JSON."""
     admin = database.store.admin
     job: OptionalFields = {}
     if declared is not None and declared.fed_by_service:

@@ -1,8 +1,9 @@
-"""Cancels a timer or a delayed event, or makes it due now. Each acts on the entry as the operator saw it, or says why not.
+"""Cancels a timer or a delayed event, or makes it due now. Each action applies to the entry as the operator saw it, or reports
+why it cannot.
 
-A timer fires under the lock of its row, so that lock decides. A relay takes no lock: it reads a delayed event that is due,
-publishes it, and deletes it at any later time. So an event is cancelled only if its withdrawal was committed before
-it was due. The database's clock is read after the commit to prove it, and if that fails the event is put back.
+A timer fires while its row is locked, so that lock settles any race. A relay takes no lock: it reads a delayed event that is
+due, publishes it, and deletes it at any later time. So an event is cancelled only if its withdrawal was committed before it was
+due. The database's clock is read after the commit to prove that; if the proof fails, the event is put back.
 """
 
 from __future__ import annotations
@@ -28,21 +29,24 @@ from bothends.stores.steps import Steps
 __all__ = ["CHANGED", "NOT_SCHEDULED", "Outcome", "cancel", "cancel_all", "fate", "run_now"]
 
 READ_S = 1.0
-"""Seconds that a relay's statement may take from its snapshot to its look at the clock."""
+"""Seconds that a relay's statement may take between taking its snapshot and reading the clock."""
 UNREAD_S = 10.0
-"""Seconds more for a row of the outbox, for relays of earlier releases: they read the clock for each row, and a server
-waits so long for one that is frozen."""
+"""Extra seconds for an event that is still in the outbox table. Relays of earlier releases read the clock for each row, and the
+server waits this long for a frozen relay."""
 COMMIT_S = 2.0
-"""Seconds that are allowed for the commit. They only make it rare that an event must be put back."""
+"""Seconds that are allowed for the commit. Correctness does not depend on this margin; it only makes it rare that an event must
+be put back."""
 _LOCK_S, _SILENT_S = 30.0, 10.0
 _STATES = {"scheduled cancel": "cancelled", "scheduled run": "run_now", "scheduled too late": "too_late"}
-"""What ``trace`` says for each verb of the audit."""
+"""The state that ``trace`` shows for each audit verb."""
 
 
 class Outcome(NamedTuple):
+    """The result of cancelling a timer or a delayed event, or of making it due now."""
+
     outcome: Literal["cancelled", "due_now", "too_late", "changed", "not_scheduled"]
     said: str
-    """Ends a sentence that begins with the entry's name."""
+    """The explanation for the operator. It completes a sentence that begins with the entry's name."""
 
     @property
     def is_done(self) -> bool:
@@ -61,12 +65,13 @@ class _Taken(NamedTuple):
 
     event: Withdrawn
     safe_until_s: float
-    """No relay has read it as due if it was committed by then."""
+    """If the withdrawal was committed by this time, no relay has read the event as due."""
     has_result: bool = False
 
 
 def cancel(database: Database, seen: Entry, actor: Actor) -> Outcome:
-    """Raises Refused if the database or an open transaction is in the way."""
+    """Cancels a timer or a delayed event, provided that it is still as the operator saw it. Raises OperatorCommandRefused if a
+    publication or an open transaction prevents that."""
     store = database.store
     if seen.kind == "timer":
         return database.transact(lambda: _cancel_timer(store, seen, actor))
@@ -82,9 +87,10 @@ def cancel(database: Database, seen: Entry, actor: Actor) -> Outcome:
 
 
 def cancel_all(database: Database, seen: Entry, actor: Actor) -> Outcome:
-    """Also cancels the source's other delayed events with this id, for which it reads them all.
+    """Like ``cancel``, but also cancels the source's other delayed events with the same id, which requires reading all of them.
 
-    ``add`` accepts an id again after ``given_id_keep_days``, and a delay can be longer than that."""
+    Ids can repeat: ``add`` accepts an id again after ``given_id_keep_days``, and a delay can be longer than that.
+    """
     outcome = cancel(database, seen, actor)
     if seen.kind == "timer" or not outcome.is_done:
         return outcome
@@ -95,7 +101,8 @@ def cancel_all(database: Database, seen: Entry, actor: Actor) -> Outcome:
 
 
 def run_now(database: Database, seen: Entry, actor: Actor) -> Outcome:
-    """Raises Refused as ``cancel`` does, and for a call of a task that is cancelled."""
+    """Fires a timer, or makes a delayed event due now. Raises OperatorCommandRefused as ``cancel`` does, and for a task call
+    that is cancelled."""
     if seen.kind == "timer":
         return database.transact(lambda: _fire_timer(database.store, seen, actor))
     return database.transact(lambda: _hasten_event(database.store, seen, actor))
@@ -124,12 +131,12 @@ def _record(admin: AdminSteps, actor: Actor, verb: str, entry: Entry) -> Steps[N
 
 
 def _lock_timer(admin: AdminSteps, seen: Entry) -> Steps[Outcome | None]:
-    """Returns why not, unless the timer is as it was seen."""
+    """Locks a timer. Returns None if it is still as the operator saw it, and otherwise the outcome to report."""
     yield from admin.give_way(_LOCK_S, _SILENT_S)
-    found = yield from scheduled_rows.with_timer_name(admin, [seen.source], seen.timer or "", lock=True)
-    if not found:
+    timers = yield from scheduled_rows.with_timer_name(admin, [seen.source], seen.timer or "", lock=True)
+    if not timers:
         return NOT_SCHEDULED
-    return None if version_of(found[0]) == version_of(seen) else CHANGED
+    return None if version_of(timers[0]) == version_of(seen) else CHANGED
 
 
 def _cancel_timer(store: Store, seen: Entry, actor: Actor) -> Steps[Outcome]:
@@ -141,7 +148,8 @@ def _cancel_timer(store: Store, seen: Entry, actor: Actor) -> Steps[Outcome]:
 
 
 def _fire_timer(store: Store, seen: Entry, actor: Actor) -> Steps[Outcome]:
-    """Fires it here: if it were only made due, its application could still move it, or give it another event."""
+    """Fires a timer in this transaction. If it were only made due, the application could still move it or give it another
+    event."""
     if (obstacle := (yield from _lock_timer(store.admin, seen))) is not None:
         return obstacle
     timer = TimerName(seen.source, seen.timer or "")
@@ -163,7 +171,7 @@ def _take(store: Store, seen: Entry) -> Steps[_Taken | Outcome]:
     yield from admin.lock(f"scheduled {seen.seq}")
     wanted = Wanted([seen.source], seen.due_s - 0.001, seen.due_s + 0.001)
     entries = yield from scheduled_rows.with_id(admin, ["delayed"], wanted, seen.id)
-    if (entry := next((one for one in entries if one.seq == seen.seq), None)) is None:
+    if (entry := next((candidate for candidate in entries if candidate.seq == seen.seq), None)) is None:
         return NOT_SCHEDULED
     safe_until_s = entry.due_s - READ_S - (UNREAD_S if entry.table == "outbox" and admin.dialect.has_server else 0.0)
     if (yield from scheduled_rows.now_s(admin)) + COMMIT_S >= safe_until_s:
@@ -174,7 +182,8 @@ def _take(store: Store, seen: Entry) -> Steps[_Taken | Outcome]:
 
 
 def _check_publications(store: Store, entry: Entry) -> Steps[None]:
-    """Does not leave it to PostgreSQL, which lets some changes pass at which a subscriber then stops."""
+    """Raises OperatorCommandRefused if a PostgreSQL publication forbids changing the event's outbox row. PostgreSQL itself
+    would accept some changes at which a subscriber then stops."""
     statements = yield from store.erasure.needed_for_deletes()
     if statements and (yield from scheduled_changes.is_in_outbox(store.admin, entry)):
         raise Refused(

@@ -1,4 +1,4 @@
-"""Cancels an operator's statements that take too long. It leaves no setting in the session, so it works behind a pooler."""
+"""Cancels an operator's SQL statements that take too long. Leaves no setting in the session, so it works behind a pooler."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ __all__ = ["limited"]
 
 T = TypeVar("T")
 _AGAIN_S = 0.1
-"""A request to cancel is lost if it arrives between two statements, so it is repeated."""
+"""Seconds between repeated cancel requests. A request is lost if it arrives between two statements."""
 
 
 def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]:
-    """Runs ``steps``. Raises TooSlow if they are cancelled because they take longer than ``limit_s`` on ``connection``."""
+    """Runs ``steps`` with a time limit. If they take longer than ``limit_s`` on ``connection``, cancels them and raises
+    TooSlow."""
     ends_at = time.monotonic() + limit_s
     failure: list[str] = []
     pooler = getattr(connection, "pooler", None)
@@ -40,7 +41,8 @@ def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]
 
 @contextmanager
 def _timing_out(pooler: Any, ends_at: float) -> Iterator[None]:
-    """Leaves the limit to the server, since a pooler may drop cancel requests. RDS Proxy does."""
+    """Lets the server enforce the deadline ``ends_at`` during the block, since a pooler may drop cancel requests, as RDS Proxy
+    does."""
     outer = pooler.ends_at
     pooler.ends_at = ends_at if outer is None else min(outer, ends_at)
     try:
@@ -68,4 +70,4 @@ def _cancelling(connection: Connection, limit_s: float, failure: list[str]) -> I
         yield
     finally:
         ended.set()
-        watcher.join()  # else it could cancel the next statement
+        watcher.join()  # Otherwise the watcher could cancel the next statement.

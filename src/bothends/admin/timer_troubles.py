@@ -1,4 +1,4 @@
-"""Finds timers that nobody fires, and timers whose events the outbox refuses."""
+"""Finds overdue timers that no process fires, and timers whose events the outbox refuses."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ OVERDUE_S = 60.0
 
 
 def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) -> list[Trouble]:
-    found = []
+    problems = []
     if counts.due and (counts.overdue_s > OVERDUE_S or not (has_relay or has_debezium)):
         timers_are = amount(counts.due, "timer is", "timers are")
         what = f"{timers_are} overdue, by up to {counts.overdue_s:.0f} s"
@@ -27,9 +27,9 @@ def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) 
         else:
             what = f"{timers_are} overdue, and no relay is alive"
             fix = "start `bothends relay`"
-        found.append(Trouble("timers_overdue", what, fix))
+        problems.append(Trouble("timers_overdue", what, fix))
     if counts.refused:
-        found.append(
+        problems.append(
             Trouble(
                 "timers_refused",
                 f"the outbox refuses the event of {amount(counts.refused, 'timer')}: {counts.error}",
@@ -37,4 +37,4 @@ def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) 
                 "which is tried again every minute",
             )
         )
-    return found
+    return problems

@@ -45,15 +45,18 @@ _OF_DJANGO = {("bothends.django", name) for name in ("", "outbox", "service")}
 
 
 class Use(NamedTuple):
+    """What uses a topic, and whether the topic must exist."""
+
     by: str
     needed: bool
     """False for a default topic that no event class and no waiting event uses."""
     may_be_missing: bool = False
-    """True for a band of priority that the next start makes. The checks before an upgrade must not fail for it."""
+    """True for a priority topic that the next worker start creates. The checks before an upgrade must not fail because it is
+    missing."""
 
 
 class Flow(NamedTuple):
-    """One event type of one topic, the sources found in the topic, and the consumers that the code declares."""
+    """One event type in one topic, with the sources that were found to publish it and the declared consumers that handle it."""
 
     event: str
     topic: str
@@ -62,41 +65,42 @@ class Flow(NamedTuple):
 
 
 def in_use(console: Console, service: str | None, note: Callable[[str], object]) -> Iterator[tuple[Service, str, Use]]:
-    """Yields each topic of each service.
+    """Yields each topic of each service, with its usage.
 
-    If services share an outbox, waiting events for a topic that none of them declares count for the first. If an outbox
-    cannot be read, ``note`` is called: the topics that the code declares are known without it.
+    If services share an outbox, a topic that only waiting events name is assigned to the first of them. If an outbox cannot be
+    read, calls ``note`` and continues with the topics that the code declares.
     """
     app = console.app
-    outbox_of = {one.name: (app.settings[one.name].database_url, one.schema) for one in app.services}
-    found: set[tuple[object, str]] = set()
-    for one in app.chosen(service):
-        outbox = outbox_of[one.name]
+    outbox_of = {candidate.name: (app.settings[candidate.name].database_url, candidate.schema) for candidate in app.services}
+    listed: set[tuple[object, str]] = set()
+    for chosen in app.chosen(service):
+        outbox = outbox_of[chosen.name]
         counts = dict[str, int]()
         try:
             if outbox[0]:
-                database = console.database(one)
+                database = console.database(chosen)
                 counts = database.ask(count_by_topic(database.store.admin))
         except Exception as error:
-            note(f"topics that only waiting events of {one.name} name are not looked for: {error}")
-        others = [other for other in app.services if other is not one and outbox_of[other.name] == outbox]
-        known = {*declared(one), _default_of(one)}
-        for topic, use in uses(one, counts, others).items():
-            if topic in known or (outbox, topic) not in found:
-                yield one, topic, use
-            found.add((outbox, topic))
+            note(f"topics that only waiting events of {chosen.name} name are not looked for: {error}")
+        others = [other for other in app.services if other is not chosen and outbox_of[other.name] == outbox]
+        known = {*declared(chosen), _default_of(chosen)}
+        for topic, use in uses(chosen, counts, others).items():
+            if topic in known or (outbox, topic) not in listed:
+                yield chosen, topic, use
+            listed.add((outbox, topic))
 
 
 def users_of(console: Console, topics: Iterable[str], note: Callable[[str], object]) -> dict[str, Service]:
     """Returns these topics, each with a service that uses it. Raises ConfigError for one that the application does not use."""
-    users = {name: one for one, name, _ in in_use(console, None, note)}
+    users = {name: service for service, name, _ in in_use(console, None, note)}
     if unknown := sorted(set(topics) - users.keys()):
         raise ConfigError(f"{console.app.name} has no topic {unknown[0]!r}; it has {', '.join(sorted(users))}")
     return {name: users[name] for name in topics}
 
 
 def delete(console: Console, users: Mapping[str, Service], actor: Actor) -> list[str]:
-    """Deletes topics with their manifests, and the application's consumer groups that read no other topic. Returns these."""
+    """Deletes topics with their manifest topics, and the application's consumer groups that read no other topic. Returns the
+    names of the deleted groups."""
     groups = []
     for consumer in console.app.declared():
         if consumer.topics and users.keys() >= set(consumer.topics):
@@ -121,8 +125,8 @@ def forget_manifests(broker: Broker, group: str, topics: Iterable[str]) -> None:
 
 
 def has_manifests(broker: Broker, topic: str) -> bool:
-    """Returns whether the broker has the topic of this topic's manifests. False without the right to ask, which applications
-    without manifests do not need."""
+    """Returns whether the broker has the manifest topic that belongs to ``topic``. Returns False if access is denied, since
+    applications without manifests do not need that permission."""
     try:
         return manifests.has_manifests(topic) and broker.topic(manifests.topic_for(topic)).state == "ok"
     except PublishError as error:
@@ -140,11 +144,12 @@ def readable(console: Console, service: Service) -> Iterator[tuple[Broker, str]]
 
 
 def flows(console: Console, service: str | None, newest: int) -> list[Flow]:
-    """Returns each event that has a handler or is among the ``newest`` records of each partition, by topic."""
+    """Returns the producers and consumers of each event type that has a handler or is among the ``newest`` records of a
+    partition, sorted by topic."""
     added: dict[tuple[str, str], set[str]] = {}
     handled: dict[tuple[str, str], list[str]] = {}
-    for one in console.app.chosen(service):
-        for broker, topic in readable(console, one) if console.has_positions(one) else ():
+    for chosen in console.app.chosen(service):
+        for broker, topic in readable(console, chosen) if console.has_positions(chosen) else ():
             for record in (record for page in newest_records(broker, topic, newest) for record in page):
                 try:
                     message = from_record(record)
@@ -167,51 +172,53 @@ def _default_of(service: Service) -> str:
 
 
 def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service] = ()) -> dict[str, Use]:
-    """Returns each topic and its use: those that the code declares, those of waiting events, and the default topic, in this
-    order.
+    """Returns a service's topics with their usage: those that the code declares, those of waiting events, and the default
+    topic, in this order.
 
     ``others`` are services that share the outbox; events for their topics are left out.
     """
-    bands = [topic for one in service.consumers.values() if one.makes_bands for topic in one.bands[::2]]
+    bands = [topic for consumer in service.consumers.values() if consumer.makes_bands for topic in consumer.bands[::2]]
     bands += map(manifests.topic_for, list(bands))
-    found = {topic: Use(by, True, topic in bands) for topic, by in declared(service).items()}
+    usages = {topic: Use(by, True, topic in bands) for topic, by in declared(service).items()}
     default = _default_of(service)
-    for type_, named in events_beside({}, getattr(service, "_apps", dict)()).items():  # too slow for each start of a worker
-        found.setdefault(named or default, Use(type_, True))
-        found |= {name: Use(by, True) for name, by in _manifests_of(service, named or default).items()}
-    theirs = {topic for other in others for topic in (_default_of(other), *declared(other))}
+    # This scan of the source files is too slow to run at each start of a worker.
+    for type_, named in events_beside({}, getattr(service, "_apps", dict)()).items():
+        usages.setdefault(named or default, Use(type_, True))
+        usages |= {name: Use(by, True) for name, by in _manifests_of(service, named or default).items()}
+    topics_of_others = {topic for other in others for topic in (_default_of(other), *declared(other))}
     for topic, count in sorted(waiting.items()):
-        if topic in found or topic == default or topic not in theirs:
-            before = found[topic].by if topic in found else None
-            found[topic] = Use(_joined(before, amount(count, "waiting event")), True)
-            found |= {name: Use(by, True) for name, by in _manifests_of(service, topic).items()}
-    found.setdefault(default, Use("events without a topic, if there will be any", False))
-    return found
+        if topic in usages or topic == default or topic not in topics_of_others:
+            before = usages[topic].by if topic in usages else None
+            usages[topic] = Use(_joined(before, amount(count, "waiting event")), True)
+            usages |= {name: Use(by, True) for name, by in _manifests_of(service, topic).items()}
+    usages.setdefault(default, Use("events without a topic, if there will be any", False))
+    return usages
 
 
 def declared(service: Service) -> dict[str, str]:
-    """Returns each topic with its users: the topics that the service's consumers read, and those of the events that its
-    modules, or files that import it, know.
+    """Returns the topics that a service's code declares, each with a description of what uses it. These are the topics that its
+    consumers read, and those of the event classes in its modules or in files that import them.
 
     A topic that is named only in a call of ``add`` is not found here.
     """
-    found: dict[str, str] = {}
+    users: dict[str, str] = {}
     for consumer in service.consumers.values():
         for topic in consumer.topics:
-            found[topic] = _joined(found.get(topic), f"read by {consumer.name}")
-            found |= _manifests_of(service, topic) if consumer.fed_by_service else {}
+            users[topic] = _joined(users.get(topic), f"read by {consumer.name}")
+            users |= _manifests_of(service, topic) if consumer.fed_by_service else {}
         if (dead := consumer.dead_letter_topic) is not None:
-            found[dead] = _joined(found.get(dead), f"dead letters of {consumer.name}")
-            found |= _manifests_of(service, dead)
+            users[dead] = _joined(users.get(dead), f"dead letters of {consumer.name}")
+            users |= _manifests_of(service, dead)
     names = modules_of(service)
     files = {name: file for name in sorted(names) if (file := getattr(sys.modules.get(name), "__file__", None)) is not None}
     events = {event.type: event.topic for event in _events(names) if event.cls is not JobRun}
-    events = events | events_beside(files) | events  # what was imported comes first, and wins
+    # Imported event classes come first, and take precedence over parsed ones.
+    events = events | events_beside(files) | events
     for type_, event_topic in events.items():
         topic = event_topic or _default_of(service)
-        found[topic] = _joined(found.get(topic), type_)
-        found |= _manifests_of(service, topic)
-    return found
+        users[topic] = _joined(users.get(topic), type_)
+        users |= _manifests_of(service, topic)
+    return users
 
 
 def _manifests_of(service: Service, topic: str) -> dict[str, str]:
@@ -227,8 +234,12 @@ def partitions_of(topic: str, usual: int) -> int:
 
 
 def needs_broker(service: Service) -> bool:
-    """Returns False for a service that has only jobs, and whose code knows no event."""
-    return not service.consumers or any(one.schedule is None for one in service.consumers.values()) or bool(declared(service))
+    """Returns whether a service needs a broker. It does not if it has only scheduled jobs, and its code declares no event."""
+    return (
+        not service.consumers
+        or any(consumer.schedule is None for consumer in service.consumers.values())
+        or bool(declared(service))
+    )
 
 
 def known_events(service: Service) -> list[EventType]:
@@ -256,17 +267,17 @@ def modules_of(service: Service) -> set[str]:
 
 def _events(names: Iterable[str]) -> list[EventType]:
     """Returns the event classes in these modules."""
-    found: dict[str, EventType] = {}
+    events: dict[str, EventType] = {}
     for name in sorted(names):
         for value in list(vars(sys.modules[name]).values())[:_EVENTS_MAX] if name in sys.modules else ():
             event = find_event_type(value) if isinstance(value, type) else None
             if event is not None:
-                found[event.type] = event
-    return list(found.values())
+                events[event.type] = event
+    return list(events.values())
 
 
 class _File(NamedTuple):
-    """What a file says about events. It is parsed, and never run."""
+    """The event declarations and imports of a Python file, which is parsed but never run."""
 
     events: list[tuple[str, str | None, str]]
     """(type, topic if one is given, class) of each ``@event``."""
@@ -276,61 +287,63 @@ class _File(NamedTuple):
 
 
 def events_beside(modules: Mapping[str, str], apps: Mapping[str, str] | None = None) -> dict[str, str | None]:
-    """Returns type and topic of events that are declared or imported in files which import one of ``modules`` (name to file).
+    """Scans source files for events that the service does not import, and returns their topics by event type. Finds events that
+    are declared or imported in files which import one of ``modules`` (name to file).
 
     For example, a web module imports the service and the event's class, while a command imports only the service. Reads the
-    files of a module's package, or the neighbours of a top-level module, without tests; at most ``_FILES_MAX``. A file is
-    another application's if it makes a Service, or imports nothing but event classes from ``modules``.
+    files of a module's package, or the neighbours of a top-level module, without tests; at most ``_FILES_MAX``. A file belongs
+    to another application if it creates a Service, or imports nothing but event classes from ``modules``.
 
-    The packages of Django's ``apps`` are read too. There a file counts that imports the project's outbox or service.
+    The packages of Django's ``apps`` are read too. There, a file counts if it imports the project's outbox or service.
     """
     paths: dict[str, Path] = {}
     for name, file in {**(apps or {}), **modules}.items():
         paths |= _files(name, Path(file))
     files = {name: _read(name, path) for name, path in list(paths.items())[:_FILES_MAX]}
-    found: dict[str, str | None] = {}
-    classes = {event[2] for one in files.values() for event in one.events}
-    for own_name, one in files.items():
-        if one.makes_service and own_name not in modules:
+    topics: dict[str, str | None] = {}
+    classes = {event[2] for parsed in files.values() for event in parsed.events}
+    for own_name, parsed in files.items():
+        if parsed.makes_service and own_name not in modules:
             continue
-        if (apps and one.imports & _OF_DJANGO) or any(
-            (module in modules and name not in classes) or f"{module}.{name}" in modules for module, name in one.imports
+        if (apps and parsed.imports & _OF_DJANGO) or any(
+            (module in modules and name not in classes) or f"{module}.{name}" in modules for module, name in parsed.imports
         ):
             imported = (
                 event
-                for module, name in one.imports
+                for module, name in parsed.imports
                 if module in files
                 for event in files[module].events
                 if name in ("", "*", event[2])
             )
-            for type_, topic, _ in (*one.events, *imported):
-                found.setdefault(type_, topic)
-    return found
+            for type_, topic, _ in (*parsed.events, *imported):
+                topics.setdefault(type_, topic)
+    return topics
 
 
 def _files(name: str, file: Path) -> dict[str, Path]:
     """Returns all modules beside this module or in its package, by name, with their files."""
     depth = name.count(".") + (file.name == "__init__.py")
     root = file.parents[depth]
-    found = {}
+    paths = {}
     for path in sorted(file.parents[depth - 1].rglob("*.py") if depth else root.glob("*.py")):
         parts = path.relative_to(root).with_suffix("").parts
         if not any(part == "tests" or part.startswith("test_") or part == "conftest" for part in parts):
-            found[".".join(parts[:-1] if parts[-1] == "__init__" else parts)] = path
-    return found
+            paths[".".join(parts[:-1] if parts[-1] == "__init__" else parts)] = path
+    return paths
 
 
 def _read(name: str, path: Path) -> _File:
     try:
-        found = path.stat()
+        stat = path.stat()
     except OSError:
         return _File([], set())
-    return _parsed(name, path, found.st_size, found.st_mtime_ns)
+    return _parsed(name, path, stat.st_size, stat.st_mtime_ns)
 
 
 @lru_cache(maxsize=_FILES_MAX)
 def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _File:
-    """Parses a file once, however many services and steps of a command ask."""
+    """Parses a Python file for its events and imports. ``size`` and ``changed_ns`` are part of the cache key, so an unchanged
+    file is parsed only once."""
     try:
         tree = ast.parse(path.read_text() if size <= _SIZE_MAX else "")
     except (OSError, ValueError, SyntaxError, RecursionError):
@@ -361,9 +374,9 @@ def _marked(tree: ast.Module) -> Iterator[tuple[str, str | None, str]]:
     for cls, call in decorated:
         if isinstance(call, ast.Call) and (mark := ast.unparse(call.func).removeprefix("bothends.")) in ("event", "command"):
             type_ = next(_texts(call.args), None)
-            given = [keyword.value for keyword in call.keywords if keyword.arg == "topic"]
-            topic = next(_texts(given), None)
-            if type_ is not None and (topic is not None or not given):  # a topic that is computed is not known here
+            topic_arguments = [keyword.value for keyword in call.keywords if keyword.arg == "topic"]
+            topic = next(_texts(topic_arguments), None)
+            if type_ is not None and (topic is not None or not topic_arguments):  # a topic that is computed is not known here
                 yield type_, topic or (type_ if mark == "command" else None), cls
 
 

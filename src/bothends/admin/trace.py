@@ -1,5 +1,4 @@
-"""Follows one event through a database: outbox, inboxes, retries, dead letters, outside calls, and the events that it
-caused.
+"""Follows one event through a database: outbox, inboxes, retries, dead letters, external calls, and the events that it caused.
 
 The ids of caused events are derived from the event's own id, so they can be looked up.
 """
@@ -48,23 +47,23 @@ _IN_OUTBOX: dict[str, OutboxTable] = {
     "timer": "timers",
 }
 _WITH_CONTENT: dict[str, ContentTable] = {**_IN_OUTBOX, "parked": "parked", "dead letter": "dead_letters"}
-"""The tables, by the ``where`` of entries."""
+"""The table that holds an event's content, by the ``where`` of its trace entry."""
 
 
 def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     """Returns the history of ``event_id``, one entry per place where it was found, in order of time."""
-    found: list[dict[str, Any]] = []
+    entries: list[dict[str, Any]] = []
     for place, table in _IN_OUTBOX.items():
-        found += yield from _find_added(admin, table, [event_id], {"where": place})
-    found += yield from fate(admin, event_id)
-    consumers = sorted((yield from recorded(admin.table)), key=lambda one: one.name)[:_CONSUMERS_MAX]
+        entries += yield from _find_added(admin, table, [event_id], {"where": place})
+    entries += yield from fate(admin, event_id)
+    consumers = sorted((yield from recorded(admin.table)), key=lambda record: record.name)[:_CONSUMERS_MAX]
     for consumer in consumers:
-        found += yield from _find_at_consumer(admin, consumer, event_id)
-    for source in sorted({str(entry["source"]) for entry in found})[:10]:
+        entries += yield from _find_at_consumer(admin, consumer, event_id)
+    for source in sorted({str(entry["source"]) for entry in entries})[:10]:
         for consumer in consumers:
             ids = yield from _caused(admin, consumer, source, event_id)
-            found += yield from _find_added(admin, "outbox", ids, {"where": "caused", "consumer": consumer.name})
-    return in_order(found)
+            entries += yield from _find_added(admin, "outbox", ids, {"where": "caused", "consumer": consumer.name})
+    return in_order(entries)
 
 
 def _find_at_consumer(admin: AdminSteps, consumer: Recorded, event_id: str) -> Steps[list[dict[str, Any]]]:
@@ -79,25 +78,26 @@ def _find_at_consumer(admin: AdminSteps, consumer: Recorded, event_id: str) -> S
 
 
 def _to_entry(row: NamedTuple) -> dict[str, Any]:
-    """Only the entries of tasks have a ``name``."""
+    """Converts a row to a trace entry. Omits ``name`` if it is None, since only tasks have one."""
     return {field: value for field, value in row._asdict().items() if field != "name" or value is not None}
 
 
 def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -> Steps[list[str]]:
-    """Returns the ids of the first events that the consumer emits for this one, if it emits any. Those that end a saga's
-    instance count as caused by its start."""
+    """Returns the ids that the first events would have which the consumer emits while handling ``event_id``. The events that
+    end a saga instance count as caused by the event that started it."""
     name = id_name((yield from carried(admin, consumer, to_show=True)), consumer.group)
     ids = [derived_id(source, event_id, name, n) for n in range(CAUSED_MAX)]
     if any(map(is_reply_topic, consumer.topics)):
-        ids += yield from _ending(admin, instance_id(source, event_id, name))
+        ids += yield from _saga_end_event_ids(admin, instance_id(source, event_id, name))
     return ids
 
 
-def _ending(admin: AdminSteps, instance: str) -> Steps[list[str]]:
-    """Returns the ids that the events of an instance's end can have."""
+def _saga_end_event_ids(admin: AdminSteps, instance: str) -> Steps[list[str]]:
+    """Returns the ids that the events emitted at the end of a saga instance can have."""
     try:
         rows = yield from saga_rows.find_by_id(admin, instance)
-    except ConfigError:  # `sagas show` says why the row cannot be read; the rest of the trace is needed all the more
+    # The row cannot be read, and `sagas show` says why. The rest of the trace is still useful.
+    except ConfigError:
         return []
     ids = []
     for row in rows:
@@ -119,37 +119,40 @@ def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str
                 row = database.ask(consumer_row(database.store.admin, entry["consumer"]))
                 possible |= dict.fromkeys(database.ask(_caused(database.store.admin, row, entry["source"], event_id)), entry)
     ids = sorted(possible.keys() - {entry.get("id") for entry in life})
-    found = {id_: source for one in databases if ids for id_, source in one.ask(_find_received(one.store.admin, ids))}
+    sources = {
+        id_: source for database in databases if ids for id_, source in database.ask(_find_received(database.store.admin, ids))
+    }
     return [
         {
             **{name: entry[name] for name in ("service", "consumer", "at")},
             "where": "caused",
             "id": id_,
-            "source": found[id_],
+            "source": sources[id_],
             "type": None,
         }
         for id_, entry in possible.items()
-        if id_ in found
+        if id_ in sources
     ]
 
 
 def _find_received(admin: AdminSteps, ids: list[str]) -> Steps[list[tuple[str, str]]]:
-    found: list[tuple[str, str]] = []
+    received: list[tuple[str, str]] = []
     for consumer in (yield from recorded(admin.table)):
-        found += yield from traces.received_sources(admin, consumer.id, ids[:10_000])
-    return found
+        received += yield from traces.received_sources(admin, consumer.id, ids[:10_000])
+    return received
 
 
 def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[dict[str, Any] | None]:
-    """Returns the body and the headers that are stored where an entry of ``trace`` was found. None if none are."""
+    """Returns the body and the headers of an event from the table in which its trace ``entry`` was found, or None if none are
+    stored there."""
     if (table := _WITH_CONTENT.get(entry["where"])) is None:
         return None
     number = (yield from consumer_row(admin, entry["consumer"])).id if "consumer" in entry else None
-    found = yield from traces.content_of(admin, table, entry["source"], event_id, number)
-    if found is None:
+    stored = yield from traces.content_of(admin, table, entry["source"], event_id, number)
+    if stored is None:
         return None
-    headers = unpack_headers(found.headers) if found.headers else []
-    return {"body": found.body, "headers": [[name, as_text(value) or shown(value)] for name, value in headers]}
+    headers = unpack_headers(stored.headers) if stored.headers else []
+    return {"body": stored.body, "headers": [[name, as_text(value) or shown(value)] for name, value in headers]}
 
 
 def of_event(console: Console, service: str | None, event_id: str) -> list[dict[str, Any]]:
@@ -164,13 +167,13 @@ def of_event(console: Console, service: str | None, event_id: str) -> list[dict[
 def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[list[KeyEvent]]:
     """Returns the events of ``key`` that are found without reading a whole table: the latest of the outbox, parked ones, and
     open dead letters."""
-    found = yield from traces.key_in_latest_rows(admin, key)
+    events = yield from traces.key_in_latest_rows(admin, key)
     for consumer in (yield from recorded(admin.table)):
         note = yield from carried(admin, consumer, to_show=True)
         topics = dict.fromkeys(consumer.topics + (note.topics if note is not None else ()))
         for topic in topics if consumer.name.startswith(prefixes) else ():
-            found += yield from traces.key_at_consumer(admin, consumer.id, topic, key)
-    return found
+            events += yield from traces.key_at_consumer(admin, consumer.id, topic, key)
+    return events
 
 
 def of_key(
@@ -192,24 +195,24 @@ def of_key(
         for event in database.ask(search):
             events.setdefault(event.id, event)
     read: set[tuple[str, str]] = set()
-    for one in console.app.chosen(service):
-        readers = {topic: c for c in one.consumers.values() if c.format is not None for topic in c.topics}
+    for chosen in console.app.chosen(service):
+        readers = {topic: c for c in chosen.consumers.values() if c.format is not None for topic in c.topics}
         try:
-            for broker, topic in readable(console, one):
+            for broker, topic in readable(console, chosen):
                 if (broker.url, topic) not in read:
                     read.add((broker.url, topic))
                     decode = _decoder(console, readers[topic]) if topic in readers else from_record
                     for page in newest_records(broker, topic, newest):
-                        # The position in the log says more than the table.
+                        # An entry from the broker's log replaces one from a table, since it has the position.
                         events |= {event.id: event for event in _in_log(page, key, decode)}
                         advance()
         except (ConfigError, PublishError) as error:
-            note(f"the topics of {one.name} are not read: {error}")
+            note(f"the topics of {chosen.name} are not read: {error}")
     return sorted(events.values(), key=lambda event: event.at)
 
 
 def _decoder(console: Console, consumer: Consumer) -> Callable[[Record], Message]:
-    """Returns a function that reads a record as this consumer does, which has a format."""
+    """Returns a function that decodes a record as ``consumer`` does. The consumer must have a ``format``."""
     database = console.database(consumer.service)
     row = console.recorded(consumer.service, *console.names(consumer))
     note = row and database.ask(carried(database.store.admin, row))

@@ -1,4 +1,5 @@
-"""Decides which troubles of workers and relays still hold, from what they have stored and from their start markers."""
+"""Determines which of the problems that workers and relays have reported still apply, from their stored reports and their start
+markers."""
 
 from __future__ import annotations
 
@@ -14,11 +15,13 @@ from bothends.stores.troubles import Noted, Trouble
 __all__ = ["RECENT_S", "STARTS_MIN", "as_json", "crashes", "present", "series"]
 
 _OUTLIVED_S = 60.0
-"""A stop is over once others have worked for so many seconds after it. Workers of an older release clear nothing."""
+"""A problem that stopped a process counts as solved once other processes have run for this many seconds after it. This is
+needed because workers of an older release do not clear reports."""
 RECENT_S = 600.0
-"""Seconds for which a start or a start marker tells of crashes. An operator may have skipped the message since."""
+"""Seconds for which a worker start or a start marker counts as evidence of crashes. After that, an operator may have skipped
+the message."""
 STARTS_MIN = 3
-"""So many starts without progress are no longer a deployment."""
+"""This many worker starts without progress indicate a crash loop, and not a deployment."""
 
 
 def as_json(trouble: Trouble) -> TroubleStatus:
@@ -26,28 +29,30 @@ def as_json(trouble: Trouble) -> TroubleStatus:
 
 
 def present(noted: Sequence[Noted], places: Collection[str], seen_age_s: float | None) -> list[TroubleStatus]:
-    """Returns the latest trouble of each kind. ``seen_age_s`` is the time since a worker or relay of these places was alive."""
-    found: dict[str, TroubleStatus] = {}
-    for one in noted:
-        outlived = seen_age_s is not None and one.age_s - seen_age_s > _OUTLIVED_S
-        if one.place in places and (one.age_s <= WORKER_GONE_S if one.reporter else not outlived):
-            found.setdefault(one.trouble.kind, as_json(one.trouble))
-    return list(found.values())
+    """Returns the latest reported problem of each kind that still applies to the consumers or outboxes in ``places``.
+    ``seen_age_s`` is the time since one of their workers or relays was last alive."""
+    by_kind: dict[str, TroubleStatus] = {}
+    for report in noted:
+        outlived = seen_age_s is not None and report.age_s - seen_age_s > _OUTLIVED_S
+        if report.place in places and (report.age_s <= WORKER_GONE_S if report.reporter else not outlived):
+            by_kind.setdefault(report.trouble.kind, as_json(report.trouble))
+    return list(by_kind.values())
 
 
 def series(ages_s: Sequence[float], patience_s: float) -> list[float]:
-    """Returns the ages of the latest starts that followed each other closely, the latest first. A worker that lives for longer
-    than ``patience_s`` reports by itself that it is stuck, and a supervisor may wait for minutes."""
-    found: list[float] = []
+    """Returns the ages of the latest worker starts that followed each other closely, the latest first. The gaps may be up to
+    ``patience_s`` plus ``RECENT_S``: a worker that lives for longer than ``patience_s`` reports by itself that it is stuck, and
+    a supervisor may wait for minutes before a restart."""
+    starts: list[float] = []
     for age_s in sorted(ages_s):
-        if found and age_s - found[-1] > patience_s + RECENT_S:
+        if starts and age_s - starts[-1] > patience_s + RECENT_S:
             break
-        found.append(age_s)
-    return found
+        starts.append(age_s)
+    return starts
 
 
 def crashes(admin: AdminSteps, consumer: int) -> Steps[list[TroubleStatus]]:
-    """Returns a trouble if processes have died at least twice with a message that is still not done."""
+    """Returns a problem report if processes have died at least twice while handling a message that is still not done."""
     if not (yield from start_markers.is_crashing(admin, consumer, RECENT_S)):
         return []
     trouble = Trouble(

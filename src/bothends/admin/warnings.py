@@ -1,4 +1,4 @@
-"""Finds what should be mended although every message gets through. None of it makes ``health`` fail."""
+"""Finds what should be fixed although every message is still delivered. These warnings do not make ``health`` fail."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ __all__ = ["declared", "stored"]
 
 
 def stored(admin: AdminSteps, places: Mapping[str, str]) -> Steps[list[HealthFinding]]:
-    """Returns what processes have stored about ``places``, which gives the name to show for each."""
-    found = yield from warnings.lasting(admin)
-    return [HealthFinding(places[place], one.what, one.fix, one.kind) for place, one in found if place in places]
+    """Returns the warnings that processes have stored about ``places``, which maps each stored name to the name to show."""
+    rows = yield from warnings.lasting(admin)
+    return [HealthFinding(places[place], warning.what, warning.fix, warning.kind) for place, warning in rows if place in places]
 
 
 def declared(prefix: str, consumers: Sequence[Consumer]) -> list[HealthFinding]:
     return [
         HealthFinding(
-            prefix + one.name,
+            prefix + consumer.name,
             'Retry(mode="block") is ignored: a failed message holds only its own key',
             "give messages that must stay in order the same key, and remove mode=",
             "retry_mode_ignored",
         )
-        for one in consumers
-        if asks_to_block(one.retry)
+        for consumer in consumers
+        if asks_to_block(consumer.retry)
     ]

@@ -21,12 +21,13 @@ _AT_ONCE = 10
 _TIMEOUT_S = 5.0
 _PAUSES_S = (0.0, 1.0, 3.0)
 _NEVER_TAKEN = (400, 413, 422)
-"""Answers that refuse this one alert. It must not keep later ones waiting."""
+"""HTTP statuses that reject one particular alert. That alert is dropped, so that it does not block later ones."""
 _log = logs.get("alerts")
 
 
 class Webhook:
-    """The path of its URL is often a secret, so errors and the log name only the host."""
+    """Queues alerts and posts them to one webhook URL, in order. The URL's path is often a secret, so errors and the log name
+    only the host."""
 
     def __init__(self, url: str) -> None:
         try:
@@ -67,7 +68,7 @@ class Webhook:
                 return
 
     def _post(self, alert: dict[str, Any]) -> str:
-        """Returns why the alert must be sent again, or nothing."""
+        """Posts one alert. Returns the reason why it must be sent again, or "" if it was accepted or dropped."""
         try:
             with self._opener.open(Request(self._url, json.dumps(alert).encode(), self._headers), timeout=_TIMEOUT_S) as answer:
                 status = answer.status

@@ -1,7 +1,8 @@
-"""Lists the names that a release offered and that have a successor, and warns the programs that use them.
+"""Lists deprecated names with their replacements, and warns the programs that use them.
 
-This package imports nothing else of bothends, so every module can hold a hook to it. A successor is looked up by its name,
-at the moment of use. No name is marked with ``typing_extensions.deprecated``: strict pyright refuses programs that use one.
+This package imports nothing else of bothends, so every module can import it. A replacement is looked up by its name, at the
+moment of use. No name is marked with ``typing_extensions.deprecated``, because strict pyright rejects programs that use such a
+name.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ MOVED = {
     "bothends.pytest_plugin.survives_every_crash": "bothends.explorer.pytest_plugin.survives_every_crash",
     "bothends.testing.conformance.bench.letter": "bothends.testing.conformance.bench.message",
 }
-"""The same object under another name."""
+"""Maps each old dotted name to the new name of the same object."""
 
 REPLACED = {
     "Blame.EVENT": "Blame.MESSAGE",
@@ -77,7 +78,8 @@ REPLACED = {
 }
 
 TOOLS = ("_pytest", "fastapi", "pprint", "pydantic", "rich")
-"""These read every field of what looks like a dataclass, and the program has not asked for that."""
+"""Packages that read every field of whatever looks like a dataclass. Their reads cause no warning, since the program has not
+asked for them."""
 
 _NEVER_THE_USER = ("bothends", "dataclasses", "enum")
 _FRAMES_MAX = 30
@@ -88,13 +90,13 @@ def text_of(old: str) -> str:
 
 
 def callers() -> list[tuple[str, str]]:
-    """Returns the package and the function of the nearest frames, from the caller outwards."""
-    found: list[tuple[str, str]] = []
+    """Returns the top-level package and the function name of the nearest stack frames, from the caller outwards."""
+    frames: list[tuple[str, str]] = []
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None and len(found) < _FRAMES_MAX:
-        found.append((str(frame.f_globals.get("__name__")).partition(".")[0], frame.f_code.co_name))
+    while frame is not None and len(frames) < _FRAMES_MAX:
+        frames.append((str(frame.f_globals.get("__name__")).partition(".")[0], frame.f_code.co_name))
         frame = frame.f_back
-    return found
+    return frames
 
 
 def direct_user() -> str:
@@ -103,7 +105,8 @@ def direct_user() -> str:
 
 
 def warn(old: str) -> None:
-    """Warns at the line of the program that has used ``old``, a key of ``MOVED`` or ``REPLACED``."""
+    """Issues a DeprecationWarning for ``old``, a key of ``MOVED`` or ``REPLACED``, at the line of the user's program that has
+    used it."""
     level = next((n for n, (package, _) in enumerate(callers(), 1) if package not in _NEVER_THE_USER), 1)
     warnings.warn(text_of(old), DeprecationWarning, stacklevel=level)
 
@@ -127,18 +130,19 @@ def successor(name: str) -> Any:
 
 
 class Starred(str):
-    """An old name in ``__all__``. ``import *`` gives it without a warning, since the program may not use it."""
+    """A deprecated name in ``__all__``. ``import *`` imports it without a warning, since the program may never use it."""
 
     __slots__ = ()
 
 
 def starred(module: str) -> list[str]:
-    """Returns the old names of a module, for its ``__all__``."""
+    """Returns the deprecated names of a module, for its ``__all__``."""
     return [Starred(old.rpartition(".")[2]) for old in MOVED if old.rpartition(".")[0] == module]
 
 
 def moved(module: str, name: str) -> Any:
-    """Serves a module's ``__getattr__``: warns and returns the successor, or raises AttributeError."""
+    """Implements a module's ``__getattr__`` for moved names: warns and returns the object from its new location, or raises
+    AttributeError."""
     old = f"{module}.{name}"
     if old not in MOVED:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")

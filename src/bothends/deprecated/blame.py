@@ -1,4 +1,5 @@
-"""Keeps ``Blame.EVENT`` and ``Blame.PLACE``, which are no members: a ``match`` over ``Blame`` needs no case for them."""
+"""Keeps the deprecated ``Blame.EVENT`` and ``Blame.PLACE`` working. They are not enum members, so a ``match`` over ``Blame``
+needs no case for them."""
 
 from __future__ import annotations
 
@@ -18,17 +19,17 @@ def _member(blames: Any, old: str) -> Any:
 
 
 class WithOldBlames(enum.EnumType):
-    """The metaclass of ``Blame``. It finds the old members as attributes, by name and by value."""
+    """The metaclass of ``Blame``. It resolves the deprecated members, with a warning, by attribute, by name and by value."""
 
     @property
     def EVENT(cls: type[T]) -> T:
-        found: T = _member(cls, "EVENT")
-        return found
+        member: T = _member(cls, "EVENT")
+        return member
 
     @property
     def PLACE(cls: type[T]) -> T:
-        found: T = _member(cls, "PLACE")
-        return found
+        member: T = _member(cls, "PLACE")
+        return member
 
     if not TYPE_CHECKING:
 

@@ -1,6 +1,6 @@
-"""Lets the functions of ``dataclasses`` and pydantic take a ``Message`` or a ``Record``.
+"""Lets the functions of ``dataclasses`` and pydantic accept a ``Message`` or a ``Record``, which used to be dataclasses.
 
-msgspec and our codecs ask first whether it is a Struct.
+msgspec and our codecs are not affected, since they first check whether a value is a Struct.
 """
 
 from __future__ import annotations
@@ -18,26 +18,32 @@ __all__ = ["like_dataclass"]
 T = TypeVar("T")
 
 _READERS = ("fields", "replace", "_replace")
-"""One of these reads the fields once in each call of ``replace``, ``asdict``, ``astuple`` and ``fields``."""
+"""The functions of ``dataclasses`` that read the fields. Each call of ``replace``, ``asdict``, ``astuple`` or ``fields`` reads
+them once, through one of these."""
 
 
 @functools.cache
-def _twin(struct: type[msgspec.Struct]) -> type:
+def _equivalent_dataclass(struct: type[msgspec.Struct]) -> type:
     def given(value: Any) -> Any:
         return dataclasses.MISSING if value is msgspec.NODEFAULT else value
 
     return dataclasses.make_dataclass(
         struct.__name__,
         [
-            (one.name, one.type, dataclasses.field(default=given(one.default), default_factory=given(one.default_factory)))
-            for one in msgspec.structs.fields(struct)
+            (
+                field.name,
+                field.type,
+                dataclasses.field(default=given(field.default), default_factory=given(field.default_factory)),
+            )
+            for field in msgspec.structs.fields(struct)
         ],
         frozen=True,
     )
 
 
 class _AsOfDataclass:
-    """An attribute of a Struct that has the value which it would have on a dataclass with the same fields."""
+    """A descriptor that gives a Struct a dataclass attribute, such as ``__dataclass_fields__``, with the value that a dataclass
+    with the same fields would have. Warns when a program uses it through ``dataclasses``."""
 
     def __init__(self, name: str, old: str) -> None:
         self._name = name
@@ -46,10 +52,10 @@ class _AsOfDataclass:
     def __get__(self, instance: object, struct: type[msgspec.Struct]) -> Any:
         outside = (caller for caller in callers() if caller[0] != "bothends")
         package, function = next(outside, ("", ""))
-        user = next((one for one, _ in outside if one != "dataclasses"), "")
+        user = next((name for name, _ in outside if name != "dataclasses"), "")
         if package == "dataclasses" and function in _READERS and user not in TOOLS:
             warn(self._old)
-        return getattr(_twin(struct), self._name)
+        return getattr(_equivalent_dataclass(struct), self._name)
 
 
 def _refuse_change(struct: object, *_: object) -> NoReturn:
@@ -57,16 +63,19 @@ def _refuse_change(struct: object, *_: object) -> NoReturn:
 
 
 def _pydantic_schema(struct: type[msgspec.Struct], _: object, handler: Any) -> Any:
-    """Lets pydantic validate and dump the twin, since it cannot make a Struct as it makes a dataclass."""
+    """Returns a pydantic schema that validates and dumps a Struct through an equivalent dataclass, since pydantic cannot
+    construct a Struct itself."""
     schemas = successor("pydantic_core.core_schema")
-    twin = _twin(struct)
-    schema = handler.generate_schema(twin)
+    equivalent = _equivalent_dataclass(struct)
+    schema = handler.generate_schema(equivalent)
 
     def validate(value: Any, inner: Any) -> Any:
         return value if isinstance(value, struct) else struct(**vars(inner(value)))
 
     def dump(value: Any, inner: Any) -> Any:
-        return inner(twin(*[getattr(value, name) for name in struct.__struct_fields__]) if isinstance(value, struct) else value)
+        return inner(
+            equivalent(*[getattr(value, name) for name in struct.__struct_fields__]) if isinstance(value, struct) else value
+        )
 
     return schemas.no_info_wrap_validator_function(
         validate, schema, serialization=schemas.wrap_serializer_function_ser_schema(dump, schema=schema)
@@ -74,7 +83,8 @@ def _pydantic_schema(struct: type[msgspec.Struct], _: object, handler: Any) -> A
 
 
 def like_dataclass(struct: type[T]) -> type[T]:
-    """Gives a frozen Struct what programs use of a frozen dataclass."""
+    """Class decorator that makes a frozen msgspec Struct usable like a frozen dataclass, with ``dataclasses`` functions and
+    pydantic."""
     for name in ("__dataclass_fields__", "__dataclass_params__"):
         setattr(struct, name, _AsOfDataclass(name, f"{struct.__name__} as a dataclass"))
     for name in ("__setattr__", "__delattr__"):

@@ -1,4 +1,4 @@
-"""Keeps ``Retry(mode=...)`` and ``Retry.mode``. The mode is remembered and has no effect."""
+"""Keeps the deprecated ``Retry(mode=...)`` and ``Retry.mode`` working. The mode is stored, but has no effect."""
 
 from __future__ import annotations
 
@@ -11,15 +11,19 @@ __all__ = ["NOT_GIVEN", "asks_to_block", "with_mode"]
 
 T = TypeVar("T")
 
-# Copies, which `is` tells from the text of a program: the default, and what `dataclasses.replace` hands on, do not warn.
+# Private copies of the mode strings, which `is` can distinguish from literals in a program. So neither the default nor a value
+# that `dataclasses.replace` passes on causes a warning.
 _OWN = {mode: "".join(list(mode)) for mode in ("park", "block", "topic")}
 NOT_GIVEN: Any = _OWN["park"]
 _WRITTEN = sys.intern("park")
-"""The default as a program's text has it. Any other "park" may come from a dump of today's ``Retry()``."""
+"""The interned "park", as a literal in a program has it. Any other "park" may come from a dump of a current ``Retry()``, and
+causes no warning."""
 _IN_PATTERNS = ("attempts", "first_s", "factor", "cap_s", "mode", "then", "crashes", "permanent", "transient")
 
 
 class _Mode:
+    """The descriptor for ``Retry.mode``, which warns when a program reads or sets it."""
+
     def __get__(self, retry: object, owner: type) -> str:
         if retry is None:
             return _OWN["park"]
@@ -36,12 +40,14 @@ class _Mode:
 
 
 def asks_to_block(retry: object) -> bool:
-    """Returns whether a Retry has ``mode="block"``, which promised more order than a key's. Gives no warning."""
+    """Returns whether a Retry has the deprecated ``mode="block"``, which promised ordering beyond a single key. Issues no
+    warning."""
     return vars(retry).get("mode") == "block"
 
 
 def with_mode(retry: type[T]) -> type[T]:
-    """Makes the field ``mode`` of a finished dataclass warn, and lets ``case Retry(...)`` take every field by position."""
+    """Class decorator that makes the ``mode`` field of the Retry dataclass warn, and lets ``case Retry(...)`` match every field
+    by position."""
     setattr(retry, "mode", _Mode())  # noqa: B010
     setattr(retry, "__match_args__", _IN_PATTERNS)  # noqa: B010
     return retry

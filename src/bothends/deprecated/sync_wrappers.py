@@ -1,6 +1,6 @@
-"""Recognises a plain wrapper that runs its coroutine function to the end, and so is a synchronous handler.
+"""Recognises a plain function that wraps a coroutine function and runs it to completion, and so is a synchronous handler.
 
-A worker chooses between a thread and the event loop before the first call, so only the wrapper's code can tell.
+A worker chooses between a thread and the event loop before the first call, so it has to inspect the wrapper's code.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ __all__ = ["runs_coroutines"]
 
 _WITH_RUN = ("asyncio", "anyio", "uvloop")
 _RUNNING = ({"run_until_complete"}, {"async_to_sync"}, {"run_coroutine_threadsafe", "result"}, {"asyncio", "Runner", "run"})
-"""Code that has all names of one of these waits for a coroutine."""
+"""Code that uses all names in one of these sets runs a coroutine to completion."""
 _ADAPTING = {"get_running_loop", "_get_running_loop", "is_running"}
-"""Code that has one of these names looks for a running loop, and can return the coroutine there."""
+"""Code that uses one of these names checks for a running event loop, and may return the coroutine in that case."""
 _HELPERS_DEEP = 2
 
 
 def runs_coroutines(wrapper: Any, depth: int = _HELPERS_DEEP) -> bool:
-    """Returns whether a plain function, or a function that it names, uses ``asyncio.run`` or the like."""
+    """Returns whether a plain function, or a function that it refers to, runs a coroutine with ``asyncio.run`` or the like."""
     import asyncio  # not at the top: a supervisor must start without it
 
     function = getattr(wrapper, "__func__", wrapper) if inspect.isroutine(wrapper) else type(wrapper).__call__

@@ -1,4 +1,5 @@
-"""Keeps consumers of an event with a version above 1 and no upcaster: they read older messages as their own version."""
+"""Supports the deprecated case of an event with a version above 1 and no upcaster: consumers read older messages as their own
+version."""
 
 from __future__ import annotations
 
@@ -13,12 +14,14 @@ _warned: weakref.WeakSet[type] = weakref.WeakSet()
 
 
 def reads_older_as_is(event: Any) -> bool:
-    """Returns whether an EventType has a version above 1, and uses nothing that came with upcasters or after them."""
+    """Returns whether older messages of an EventType are read without conversion: its version is above 1, and it uses neither
+    upcasters nor any feature that was introduced with or after them."""
     return bool(event.version > 1 and not (event.casts or event.oldest or event.codec or event.command or event.sequence))
 
 
 def warn_once(event: Any) -> bool:
-    """Warns at the event's class. Returns False if it has warned of that class before."""
+    """Warns, at the definition of the event's class, that it has no upcaster. Returns False if that class was already warned
+    about."""
     if event.cls in _warned:
         return False
     try:

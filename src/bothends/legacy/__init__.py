@@ -1,1 +1,1 @@
-"""Carries over the consumers of the release ``deacb9c``. The engine does not import this package: see ``wiring.py``."""
+"""Migrates consumers from the legacy release ``deacb9c``. The engine does not import this package: see ``wiring.py``."""

@@ -1,9 +1,11 @@
-"""Takes over a consumer of the release ``deacb9c``, before its worker reads anything.
+"""Migrates a consumer from the legacy release ``deacb9c``, before its worker reads anything.
 
-That release could publish a failed message to ``<topic>.retry``, which left no inbox row. What the consumer's group has not
-read there is parked, as the record that failed first, with its attempts and its time. After that the topic is not needed.
+That release could publish a failed message to ``<topic>.retry``, which left no inbox row. Each record that the consumer's group
+has not read there is parked as the original record, with its attempts and its due time. After that the retry topic is not
+needed.
 
-Each step is a transaction that locks the consumer's note, so any number of workers may take over at once, and may be killed.
+Each step is a transaction that locks the consumer's migration note, so any number of workers may migrate at once, and may be
+killed.
 """
 
 from __future__ import annotations
@@ -55,7 +57,8 @@ _log = logs.get("worker")
 
 
 class CarryOver:
-    """Takes over the consumer that the database knows as ``row``. ``group`` is its full name in the code."""
+    """Migrates the consumer ``row`` from the legacy release ``deacb9c``, by parking the unread messages of its retry topics.
+    ``group`` is its full name in the code."""
 
     def __init__(
         self,
@@ -74,7 +77,7 @@ class CarryOver:
         self._connection = connection
         self._broker = broker
         self.note = run(carried(self._admin, row), connection)
-        """None if the consumer was not carried over."""
+        """The stored state of the migration. None if the consumer does not come from the legacy release."""
 
     def inherited(self) -> Inherited | None:
         if self.note is None:
@@ -82,7 +85,7 @@ class CarryOver:
         return Inherited(as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then)
 
     def steps(self) -> Iterator[None]:
-        """Does what is left to do, and yields between its parts. Raises PositionLost if unread records may be gone."""
+        """Runs the remaining migration steps, and yields between them. Raises PositionLost if unread records may be gone."""
         if self.note is None or self.note.done:
             return
         note = self._change_note(self._confirm_naming)
@@ -96,7 +99,8 @@ class CarryOver:
         self._change_note(self._as_steps(lambda note: replace(note, done=True)))
 
     def _change_note(self, change: Callable[[Carried], Steps[Carried]]) -> Carried:
-        """Runs ``change`` in a transaction, unless another worker has finished. Stores and returns the note that it returns."""
+        """Applies ``change`` to the stored migration note in a transaction, unless another worker has finished the migration.
+        Returns the resulting note."""
 
         def steps() -> Steps[Carried]:
             admitted = yield from self._inbox.admit(self._row.id, (), lock_timeout_ms=None, lease_s=_SILENT_S)
@@ -129,14 +133,16 @@ class CarryOver:
         return replace(note, started=True, name=name, foreign=(yield from self._had_format(note)))
 
     def _had_format(self, note: Carried) -> Steps[bool]:
-        """Returns False if the consumer has no ``format``, or its latest message shows that it has only got one now."""
+        """Returns whether the consumer already had its ``format`` in the legacy release. Returns False if it has none, or if
+        its latest message shows that the format is new."""
         if (format := self._consumer.format) is None:
             return False
         source = yield from latest_source(self._admin, self._row.id)
         return source is None or source in (format.source, *(f"topic:{topic}" for topic in note.topics))
 
     def _record_topic_ids(self, note: Carried) -> Carried:
-        """Notes the ids of the topics. A worker that was given the wrong broker must not settle them."""
+        """Stores the broker's ids of the consumer's topics in the migration note. If the broker has none of the topics, only
+        remembers that broker: a worker that was given the wrong broker must not determine the ids."""
         broker = self._broker.cluster_id()
         if broker in note.elsewhere:
             return note
@@ -152,7 +158,7 @@ class CarryOver:
     # Retry topics
 
     def _list_retry_topics(self, note: Carried) -> list[str]:
-        """Leaves out a topic that the consumer declares: it reads that one anyway."""
+        """Returns the retry topics to migrate, except those that the consumer declares, since it reads them anyway."""
         return [topic for topic in note.retry_topics() if topic not in self._consumer.topics]
 
     def _take_over_topic(self, topic: str, note: Carried) -> Iterator[None]:
@@ -163,7 +169,9 @@ class CarryOver:
         lags = self._broker.lag(note.group, [topic])
         begins = [_find_first_unread(lag, note) for lag in lags]
         if self._consumer.format is not None and self._consumer.inbox:
-            for lag in lags:  # all of them first: a later copy of an unread record may have been handled
+            # Record the names from all partitions before parking anything, since a later copy of an unread record may already
+            # have been handled.
+            for lag in lags:
                 for page in pages(self._broker, topic, lag.partition, lag.low, lag.high):
                     self._change_note(partial(self._record_first_names, [self._decode_retry(record) for record in page]))
                     yield
@@ -179,19 +187,24 @@ class CarryOver:
         return note
 
     def _decode_retry(self, record: Record) -> tuple[Delivery, Delivery]:
-        """Decodes a record of a retry topic as it lies there, and as it failed first. A ``format`` may name them differently,
-        since ids and sources can depend on the topic."""
+        """Decodes a record of a retry topic twice: as the retry copy, and as the original that failed. A ``format`` may give
+        them different ids and sources, since these can depend on the topic."""
         record = replace(record, log="")
         return read_envelope(self._consumer, record), read_envelope(self._consumer, _restore_original(record))
 
     def _record_first_names(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
-        """Records the first names of messages that the inbox knows by a copy's name, so that no other copy runs."""
+        """Adds inbox rows under the original source and id of messages that the inbox knows only by those of a retry copy, so
+        that no other copy runs."""
         known = yield from self._inbox.known(self._row.id, [copy.name for copy, _ in page])
         yield from self._admit_messages([first for copy, first in page if copy.name in known])
         return note
 
     def _admit_messages(self, deliveries: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
-        entries = {one.name: Entry(*one.name, one.hash) for one in reversed(deliveries) if one.decoded is DecodeResult.RUN}
+        entries = {
+            delivery.name: Entry(*delivery.name, delivery.hash)
+            for delivery in reversed(deliveries)
+            if delivery.decoded is DecodeResult.RUN
+        }
         admitted = yield from self._inbox.admit(self._row.id, list(entries.values()), lock_timeout_ms=None, lease_s=_SILENT_S)
         return set(admitted.fresh)
 
@@ -205,25 +218,28 @@ class CarryOver:
         ]
         if self._consumer.inbox:
             page = yield from self._admit_unknown(page)
-        # A run of the copy may have called another system. Those calls are found under the copy's name.
+        # A run of the copy may have called an external system. Those calls are recorded under the copy's source and id, so such
+        # a message keeps them.
         called = yield from with_effects(self._admin, self._row.id, [copy.name for copy, _ in page])
         page = [(copy, copy if copy.name in called and copy.name != first.name else first) for copy, first in page]
         if self._consumer.inbox:
-            yield from self._admit_messages([one for _, one in page])
+            yield from self._admit_messages([delivery for _, delivery in page])
         now_s = (yield from self._inbox.consumed(self._row.id, 0)).now_s
-        messages = [_make_parked_message(one, copy.record) for copy, one in page]
+        messages = [_make_parked_message(delivery, copy.record) for copy, delivery in page]
         delays = dict[OrderingKey, float]()
         for message, (copy, _) in zip(messages, page, strict=True):
             delay_s = min(_read_number(copy.record, _NOT_BEFORE) - now_s, DELAY_MAX_S)
             delays[message.queue] = max(delay_s, delays.get(message.queue, 0.0))
-        yield from self._inbox.blocked(self._row.id, sorted(delays))  # so that none is freed meanwhile
+        # Lock the blocked keys, so that none is released meanwhile.
+        yield from self._inbox.blocked(self._row.id, sorted(delays))
         yield from self._inbox.park(
             self._row.id, messages, [BlockedKey(key, KeyState.RETRYING.value, delay_s) for key, delay_s in delays.items()]
         )
         return replace(note, positions=note.positions | {place: max(begin, last + 1)})
 
     def _admit_unknown(self, page: Sequence[tuple[Delivery, Delivery]]) -> Steps[list[tuple[Delivery, Delivery]]]:
-        """Admits the messages and returns those that the inbox did not have. One that it has with another content is dead."""
+        """Adds the messages to the inbox, and returns those that it did not have. A message whose id the inbox has with other
+        content becomes a dead letter."""
         fresh = yield from self._admit_messages([first for _, first in page])
         known = yield from self._inbox.known(self._row.id, [first.name for _, first in page])
         unknown = []
@@ -247,7 +263,8 @@ class CarryOver:
 
 
 def _find_first_unread(lag: Lag, note: Carried) -> int:
-    """Returns the first offset of a partition that is neither read nor taken over."""
+    """Returns the first offset of a retry topic's partition that was neither read nor migrated. Raises PositionLost if the
+    broker no longer has it."""
     begin = max(lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))
     if begin >= 0 and not lag.low <= begin <= lag.high:
         error = PositionLost(lag.topic, lag.partition, position=begin, low=lag.low, high=lag.high)
@@ -257,13 +274,13 @@ def _find_first_unread(lag: Lag, note: Carried) -> int:
 
 
 def _restore_original(copy: Record) -> Record:
-    """Returns the record of which ``copy`` is a retry, or ``copy`` if it does not say so."""
+    """Returns the original record of which ``copy`` is a retry, or ``copy`` itself if its headers name no original."""
     topic = copy.origin.topic.removesuffix(RETRY)
-    found = _POSITION.fullmatch(dict(copy.headers).get(_ORIGIN, b""))
-    if found is None or found[1] != topic.encode():
+    match = _POSITION.fullmatch(dict(copy.headers).get(_ORIGIN, b""))
+    if match is None or match[1] != topic.encode():
         return copy
     headers = [header for header in copy.headers if header[0] not in _HEADERS]
-    return Record(RecordPosition(topic, int(found[2]), int(found[3])), copy.key, copy.value, headers, int(found[4]))
+    return Record(RecordPosition(topic, int(match[2]), int(match[3])), copy.key, copy.value, headers, int(match[4]))
 
 
 def _read_number(record: Record, header: str) -> float:
@@ -272,8 +289,8 @@ def _read_number(record: Record, header: str) -> float:
 
 
 def _make_parked_message(delivery: Delivery, copy: Record) -> StoredMessage:
-    """Returns the message with the attempts and the error of its ``copy``. One that cannot be decoded waits alone, and its
-    retry makes it a dead letter."""
+    """Returns the message to park, with the attempts and the error from its retry ``copy``. A message that cannot be decoded is
+    parked under its log position, and becomes a dead letter at its retry."""
     error = plain(delivery.hide(dict(copy.headers).get(_ERROR, b"").decode(errors="replace"))[:ERROR_MAX])[:ERROR_MAX]
     stored = delivery.to_stored(reason="handler_error", error=error, fingerprint="")
     if delivery.message is None:

@@ -1,4 +1,4 @@
-"""Lets a carried-over consumer read its records as the release ``deacb9c`` did."""
+"""Lets a migrated consumer decode its records as the legacy release ``deacb9c`` did."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ __all__ = ["as_carried"]
 
 
 def as_carried(consumer: Consumer, note: Carried | None) -> Consumer:
-    """Returns the consumer with the format by which it reads its records. ``note`` says whether it was carried over."""
+    """Returns the consumer with its ``format`` applied to every record, as in the legacy release, if the migration ``note``
+    says that it had a format then. Otherwise returns the consumer unchanged."""
     if note is None or not note.foreign or consumer.format is None:
         return consumer
     return replace(consumer, format=for_every_record(consumer.format))

@@ -1,1 +1,2 @@
-"""Changes what workers and operators both change: redrives dead letters, purges old rows, and writes audit rows."""
+"""Operations that both workers and operator commands perform: redriving dead letters, purging old rows, and writing audit
+rows."""

@@ -24,13 +24,13 @@ def os_user() -> str:
     """Returns the user name of the operating system, the default of ``--by``."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # a container's user without an entry
+    except (KeyError, OSError):  # In a container, the user may have no entry in the password database.
         return "unknown"
 
 
 @dataclass(frozen=True, slots=True)
 class Actor:
-    """The person who gives a command, and the reason. At most 1,000 characters each."""
+    """The person who gives an operator command, and their reason, for the audit log. At most 1,000 characters each."""
 
     by: str
     reason: str = ""
@@ -41,17 +41,18 @@ class Actor:
 
 
 def audit(admin: AdminSteps, actor: Actor, verb: str, target: str, detail: Mapping[str, Any]) -> Steps[None]:
-    """Writes the audit row. Call it in the transaction of the command itself."""
+    """Writes the audit row for an operator command. Call it in the transaction that makes the change."""
     yield from audit_log.add(
         admin, by=actor.by, reason=actor.reason, verb=verb, target=target[:TEXT_MAX], detail=json.dumps(detail)[:16_000]
     )
 
 
 def consumer_row(admin: AdminSteps, name: str) -> Steps[Recorded]:
-    """Returns a consumer that has run, by its current or a former name. Raises NotThere, which lists those that have run."""
-    there = yield from recorded(admin.table)
-    found = by_name(there, name)
-    if found is not None:
-        return found
-    names = ", ".join(sorted(one.name for one in there)[:50]) or "none"
+    """Returns the stored record of a consumer, by its current or a former name. Raises OperatorTargetNotFound, with the known
+    names, if no such consumer has run."""
+    records = yield from recorded(admin.table)
+    record = by_name(records, name)
+    if record is not None:
+        return record
+    names = ", ".join(sorted(known.name for known in records)[:50]) or "none"
     raise NotThere(f"no consumer {name!r} has run on this database (there is {names}); start it with `bothends work`")

@@ -46,27 +46,27 @@ class Filter:
     """Only dead letters of consumers whose full name is one of these, or begins with one that ends with a dot. Empty: of all
     consumers."""
     seen: str | None = None
-    """An answer of ``seen_now``. Leaves out dead letters that have come, died again or been edited since."""
+    """A token from ``seen_now``. Excludes dead letters that were added, have failed again or were edited since."""
     name: str | None = None
     """The name of a task, or an event's type."""
 
     def narrow(self) -> bool:
-        """Returns whether any condition is given. A command on all dead letters needs an option that says so."""
+        """Returns whether the filter has any condition. A command on all dead letters needs an explicit option."""
         return bool(self.ids or self.consumer or self.fingerprint or self.reason or self.older_than_s or self.name)
 
 
 def split_mark(mark: str, second: str) -> tuple[int, str]:
-    """Returns the number and the text of a cursor, or of an answer of ``seen_now``. ``second`` is the pattern of the text.
-    Raises ConfigError if the mark has another form."""
-    found = re.fullmatch(f"(-?[0-9]{{1,18}})_({second})", mark)
-    if found is None:
+    """Splits a page cursor, or a token from ``seen_now``, into its number and its text. ``second`` is the regular expression
+    for the text. Raises ConfigError if ``mark`` has another form."""
+    match = re.fullmatch(f"(-?[0-9]{{1,18}})_({second})", mark)
+    if match is None:
         raise ConfigError(f"{mark[:60]!r} does not come from a list of dead letters; load the list again")
-    return int(found[1]), found[2]
+    return int(match[1]), match[2]
 
 
 def selection_of(admin: AdminSteps, wanted: Filter) -> Steps[Selection]:
-    """Returns ``wanted`` as the store takes it. Raises NotThere for a consumer that has not run, and ConfigError if ``seen`` is
-    no answer of ``seen_now``."""
+    """Converts a dead letter filter to the form that the store's queries take. Raises OperatorTargetNotFound for a consumer
+    that has not run, and ConfigError if ``seen`` is not a token from ``seen_now``."""
     consumer = None if wanted.consumer is None else (yield from consumer_row(admin, wanted.consumer)).id
     return Selection(
         ids=wanted.ids,
@@ -87,13 +87,14 @@ def no_such_letter(letter_id: int) -> NotThere:
 
 
 def locked(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter]:
-    """Returns the dead letter, and locks its row until the transaction ends. Raises NotThere if there is none with that id."""
+    """Returns the dead letter, and locks its row until the transaction ends. Raises OperatorTargetNotFound if there is none
+    with that id."""
     yield from dead_letter_rows.lock(admin, letter_id)
     return (yield from letter_of(admin, letter_id))
 
 
 def letter_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter]:
-    """Returns the dead letter. Raises NotThere if there is none with that id."""
+    """Returns the dead letter. Raises OperatorTargetNotFound if there is none with that id."""
     if (letter := (yield from dead_letter_rows.find(admin, letter_id))) is None:
         raise no_such_letter(letter_id)
     return letter
@@ -128,9 +129,9 @@ def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: Actor) ->
 
 
 def discard(admin: AdminSteps, letter_id: int, actor: Actor) -> Steps[bool]:
-    """Closes an open dead letter for good. Returns False if it was already discarded.
+    """Closes an open dead letter permanently. Returns False if it was already discarded.
 
-    Its inbox row stays, marked as discarded, and a key that it held goes on.
+    Its inbox row stays, marked as discarded, and a key that it blocked is released.
     """
     letter = yield from locked(admin, letter_id)
     if letter.state == "discarded":
@@ -152,7 +153,8 @@ def discard(admin: AdminSteps, letter_id: int, actor: Actor) -> Steps[bool]:
 
 
 def let_key_go(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
-    """Lets a held key go on, unless another dead letter holds it. Must be called before ``letter`` is closed."""
+    """Unblocks the key that ``letter`` holds, unless another dead letter holds it too. Returns whether it did. Must be called
+    before ``letter`` is closed."""
     if letter.key is None or not letter.keyed:
         return False
     if not (yield from key_rows.is_held_once_locked(admin, letter.queue)) or (yield from other_holds(admin, letter)):
@@ -162,5 +164,5 @@ def let_key_go(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
 
 
 def other_holds(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
-    """Returns whether a dead letter other than ``letter`` holds its key, which must be held."""
+    """Returns whether a dead letter other than ``letter`` blocks the same key. Call it only for a key that is held."""
     return (yield from dead_letter_rows.holding(admin, letter.queue)) not in ([], [letter.id])

@@ -1,4 +1,4 @@
-"""Has the errors with which an operator's command fails."""
+"""Defines the errors that operator commands raise."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class NotThere(BothendsError):
 
 
 class Refused(BothendsError):
-    """The command would break a guarantee. The message says what to do instead."""
+    """An operator command was refused because it would break a guarantee. The message says what to do instead."""
 
 
 class TooSlow(BothendsError):

@@ -1,9 +1,9 @@
 """Removes rows older than their retention, in batches small enough not to disturb other transactions.
 
-Only processed inbox rows are removed; the rows of parked, dead and discarded messages stay. A row's age counts up to the
-consumer's last activity before the grace period, not up to now. So after a long outage the inbox still recognises messages
-that the broker delivers again. Nor does it count beyond an event that is missing or not yet verified, whose copy could
-otherwise not be proven new. Several processes may purge at once, since each skips rows that another has locked.
+Only processed inbox rows are removed; the rows of parked, dead and discarded messages stay. A row's age is measured up to the
+consumer's last activity before the grace period, not up to now. So after a long outage the inbox still recognises messages that
+the broker delivers again. The age is also not measured beyond an event that is missing or not yet verified, since a resent copy
+could otherwise not be proven new. Several processes may purge at once, since each skips rows that another has locked.
 
 Services may share the tables. Each purges its own rows by its own retention. Rows that belong to none of them, such as audit
 rows, stay for the longest retention.
@@ -50,15 +50,16 @@ __all__ = [
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
 _SLOW_S, _QUICK_S = 0.25, 0.05
 _PAGES_AT_ONCE = 20
-"""A kept page may have megabytes, so a batch has this share of the usual rows."""
+"""A page of kept events may be megabytes large, so the usual batch size is divided by this number for them."""
 _UNSETTLED_MAX_S = 30 * 86_400.0
-"""Seconds for which a missing event delays the purge of its inbox."""
+"""The maximum number of seconds for which a missing event delays the purge of its consumer's inbox."""
 _LOST_S = 90 * 86_400.0
 """Seconds after which the call of a task is taken as lost if no inbox knows it."""
 _SKEW_S = 3_600.0
-"""Seconds by which the clocks of a producer's and a consumer's database may differ, if the inbox keeps four times as long."""
+"""Seconds by which the clocks of a producer's and a consumer's database may differ. At most a quarter of the inbox's retention
+is allowed for."""
 _Delete = Callable[[int], Steps[int]]
-"""Deletes up to so many rows, and returns their number."""
+"""A step function that deletes up to the given number of rows, and returns how many it has deleted."""
 
 
 def _always() -> bool:
@@ -83,18 +84,22 @@ def keep_of(consumer: Consumer, broker: Broker | None) -> float | None:
 
 
 def keeps_of(consumers: Sequence[Consumer], broker: Broker | None) -> list[float | None]:
-    """Returns ``keep_of`` of each, and asks the broker once for each topic."""
+    """Returns the inbox retention in seconds of each consumer, as ``keep_of`` does, but asks the broker only once for each
+    topic."""
     window = None if broker is None else cache(broker.window)
     return [
         None
-        if one.inbox_keep == "forever" or (window is None and one.topics)
-        else inbox_keep_s(one.name, one.inbox_keep, [window(topic) for topic in one.topics] if window else [], one.retry)
-        for one in consumers
+        if consumer.inbox_keep == "forever" or (window is None and consumer.topics)
+        else inbox_keep_s(
+            consumer.name, consumer.inbox_keep, [window(topic) for topic in consumer.topics] if window else [], consumer.retry
+        )
+        for consumer in consumers
     ]
 
 
 def with_old_rows(admin: AdminSteps, keeps: Mapping[str, float | None], grace_s: float) -> Steps[dict[str, float | None]]:
-    """Alone. Returns ``keeps`` without the consumers of which ``purge`` would remove nothing. One statement serves all."""
+    """Returns ``keeps``, the inbox retentions by consumer, without the consumers that have nothing to purge. Uses one statement
+    for all of them. Runs outside a transaction."""
     ages = yield from purge_rows.inbox_ages(admin, keeps, grace_s)
     young = {
         name
@@ -115,11 +120,12 @@ def purge(
     history: bool = True,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
-    """Purges what one service has: inboxes, given ids, and history. ``keeps``: the answer of ``keep_of`` by full name.
-    ``retentions``: the answer of ``retentions_beside``."""
+    """Purges one service's expired rows: inboxes, caller-supplied event ids, and history. ``keeps`` maps each consumer's full
+    name to its result of ``keep_of``. ``retentions`` is the result of ``retentions_beside``."""
     known = run(recorded(admin.table), connection)
     _batches(connection, admin, "results of tasks", purged, keep_going, partial(purge_rows.delete_task_results, admin))
-    _batches(connection, admin, "", Purged(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))  # before the inbox
+    # This check reads inbox rows, so it must run before the inbox is purged.
+    _batches(connection, admin, "", Purged(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))
     sagas = run(saga_rows.find_consumers(admin), connection) if keeps else set()
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
@@ -137,32 +143,45 @@ def purge(
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
     _batches(connection, admin, "", Purged(), keep_going, partial(scheduled_changes.delete_withdrawn, admin))
     stored = in_transaction(connection, partial(record, admin, retentions))
-    own = stored[settings.service]
-    every = list(stored.values())
+    own_retention = stored[settings.service]
+    all_retentions = list(stored.values())
     # A service that has not stored its retention yet may have the longest.
-    all_told = all(one.service in stored for one in known if one.service)
-    same_source = [one for one in every if one.source == own.source]
+    all_stored = all(consumer.service in stored for consumer in known if consumer.service)
+    same_source = [retention for retention in all_retentions if retention.source == own_retention.source]
 
     def remove(what: str, delete: _Delete) -> None:
         _batches(connection, admin, what, purged, keep_going, delete)
 
-    for source, sharing in [(own.source, same_source), *([(None, every)] if all_told else [])]:
+    for source, sharing in [(own_retention.source, same_source), *([(None, all_retentions)] if all_stored else [])]:
         purge_given_ids(
-            connection, admin, max(one.given_ids_s for one in sharing), source=source, purged=purged, keep_going=keep_going
+            connection,
+            admin,
+            max(retention.given_ids_s for retention in sharing),
+            source=source,
+            purged=purged,
+            keep_going=keep_going,
         )
         if history:
-            history_s = max(one.history_s for one in sharing)
+            history_s = max(retention.history_s for retention in sharing)
             remove("requests", partial(purge_rows.delete_requests, admin, keep_s=history_s, source=source))
     if history:
-        remove("dead letters", partial(purge_rows.delete_dead_letters, admin, keep_s=own.history_s, service=own.service))
-        remove("effects", partial(purge_rows.delete_effects, admin, keep_s=own.history_s, service=own.service))
-        remove("probes", partial(purge_rows.delete_probes, admin, keep_s=own.history_s, service=own.service))
-        longest_s = max(one.history_s for one in every) if all_told else None
+        remove(
+            "dead letters",
+            partial(purge_rows.delete_dead_letters, admin, keep_s=own_retention.history_s, service=own_retention.service),
+        )
+        remove(
+            "effects", partial(purge_rows.delete_effects, admin, keep_s=own_retention.history_s, service=own_retention.service)
+        )
+        remove(
+            "probes", partial(purge_rows.delete_probes, admin, keep_s=own_retention.history_s, service=own_retention.service)
+        )
+        longest_s = max(retention.history_s for retention in all_retentions) if all_stored else None
         purge_history(connection, admin, longest_s, purged=purged, keep_going=keep_going)
 
 
 def inbox_cutoff_s(admin: AdminSteps, consumer: int, keep_s: float, grace_s: float) -> Steps[float | None]:
-    """Returns the age from which rows are removed: it counts from the newest activity older than ``grace_s``. None: no rows."""
+    """Returns the age in seconds from which a consumer's inbox rows are purged: ``keep_s`` plus the age of its newest activity
+    that is older than ``grace_s``. Returns None if there is no such activity."""
     last_s = yield from purge_rows.last_activity_s(admin, consumer, grace_s)
     return None if last_s is None else last_s + keep_s
 
@@ -186,22 +205,24 @@ def purge_inbox(
     began = time.monotonic()
     run(_note_purge(admin, consumer, cutoff_s, keep_s), connection)
 
-    def batch(limit: int) -> Steps[int]:  # the age grows, so that a long purge does not pass the time that it has noted
+    # Increase the cutoff age as time passes. Otherwise a long purge would delete rows newer than the time recorded above.
+    def batch(limit: int) -> Steps[int]:
         return purge_rows.delete_inbox_rows(admin, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
 
     _batches(connection, admin, f"inbox {name}", purged, keep_going, batch)
 
 
 def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[None]:
-    """Alone. Counts all rows as purged that may have been: earlier releases remove rows, oldest first, and record
-    nothing."""
+    """Records that all inbox rows old enough to be purged may already be gone, since earlier releases remove rows, oldest
+    first, without recording it. Runs outside a transaction."""
     if (cutoff_s := (yield from inbox_cutoff_s(admin, consumer, keep_s, 0.0))) is not None:
         oldest_s = yield from purge_rows.oldest_processed_s(admin, consumer)
         yield from _note_purge(admin, consumer, cutoff_s if oldest_s is None else max(cutoff_s, oldest_s), keep_s)
 
 
 def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float) -> Steps[None]:
-    """Alone. Records, before rows go, that the inbox no longer proves events of that time to be new."""
+    """Records, before inbox rows are deleted, that a missing row no longer proves an event of that time to be new. Runs outside
+    a transaction."""
     yield from purge_rows.note_purged(admin, consumer, cutoff_s - min(_SKEW_S, keep_s / 4))
 
 
@@ -226,8 +247,8 @@ def purge_history(
     purged: Purged,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
-    """Removes closed dead letters, finished outside calls whose inbox row is gone, requests, redrive jobs and audit rows, all
-    older than ``keep_s`` (None: keeps them), of every service. Also removes old trends, ended holds, and the rows of
+    """Removes closed dead letters, finished external calls whose inbox row is gone, requests, redrive jobs and audit rows of
+    every service, if they are older than ``keep_s`` (None keeps them). Also removes old trends, ended holds, and the rows of
     forgotten consumers."""
     purge_forgotten(connection, admin, purged=purged, keep_going=keep_going)
     deletes: dict[str, _Delete] = {}
@@ -251,12 +272,12 @@ def purge_forgotten(
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes every row of the consumers that ``consumers forget`` has marked, and then the consumers."""
-    for one in [one for one in run(recorded(admin.table), connection) if not one.service]:
+    for consumer in [consumer for consumer in run(recorded(admin.table), connection) if not consumer.service]:
         for table in purge_rows.CONSUMER_TABLES:
-            delete = partial(purge_rows.delete_rows_of, admin, table=table, consumer=one.id)
+            delete = partial(purge_rows.delete_rows_of, admin, table=table, consumer=consumer.id)
             _batches(connection, admin, table.replace("_", " "), purged, keep_going, delete)
         if keep_going():
-            for deletion in purge_rows.last_deletions(admin, one.id):
+            for deletion in purge_rows.last_deletions(admin, consumer.id):
                 in_transaction(connection, deletion)
 
 
@@ -269,7 +290,8 @@ def purge_given_ids(
     purged: Purged,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
-    """Removes ids that callers gave for ``source`` (None: any) more than ``keep_s`` ago. They may then be used again."""
+    """Removes the event ids that callers supplied for ``source`` (None: any) more than ``keep_s`` ago. They may then be used
+    again."""
     delete = partial(purge_rows.delete_given_ids, admin, keep_s=keep_s, source=source)
     _batches(connection, admin, "given ids", purged, keep_going, delete)
 
@@ -298,7 +320,8 @@ def _batches(
 
 
 def _batch(connection: Connection, admin: AdminSteps, make: Callable[[], Steps[int]]) -> int:
-    """A batch is one statement. It needs a transaction only to wait for its turn as the one writer, or after a conflict."""
+    """Runs one delete statement, and returns its row count. Uses a transaction only if the database allows a single writer, to
+    wait for its turn, or to retry after a conflict."""
     if admin.dialect.many_writers:
         try:
             return run(make(), connection)

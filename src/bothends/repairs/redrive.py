@@ -1,12 +1,12 @@
-"""Redrives a dead letter: its message runs again, in the position of its key's order where it first failed.
+"""Redrives a dead letter: its message runs again, at the position in its key's order where it first failed.
 
-In one transaction, the message goes back into ``parked`` with its position, its key becomes blocked and due now, and its
-inbox row changes from dead to parked. Any worker then runs it; nothing is sent to the broker. Redriving twice has the
-effect of once.
+In one transaction, the message goes back into ``parked`` with its position, its key becomes blocked and due now, and its inbox
+row changes from dead to parked. Any worker then runs it; nothing is sent to the broker. Redriving is idempotent.
 
 A dead letter is *overtaken* if later messages of its key were already handled: a redrive would apply an old event after newer
-ones. A held key has not gone on, so its dead letter is not overtaken. For other keys, the broker's log is read from the dead
-letter to the group's position, once per partition and up to a limit. What has expired or was not read counts as overtaken.
+ones. A held key has not advanced, so its dead letter is not overtaken. For other keys, the broker's log is read from the dead
+letter to the group's position, once per partition and up to a limit. If records have expired or were not read, the dead letter
+counts as overtaken.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ _AGAINST = {
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """An operator's finding about one outside call whose outcome is unknown."""
+    """An operator's decision about an external call whose outcome is unknown: it was done, was not done, or should be
+    repeated."""
 
     name: str
     verdict: Literal["repeat", "not-done", "done"]
@@ -82,9 +83,9 @@ def decision(text: str) -> Decision:
 
 
 def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[str, Decision] | None = None) -> Steps[Outcome]:
-    """Redrives one dead letter.
+    """Parks a dead letter's message again, so that a worker runs it, and returns the outcome.
 
-    Raises Refused, before it has changed anything, if ``refusal`` has a reason.
+    Raises OperatorCommandRefused, before it has changed anything, if ``refusal`` returns a reason.
     """
     letter = yield from locked(admin, letter_id)
     if letter.error == erased.ERROR:
@@ -94,10 +95,11 @@ def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[
     if why := (yield from refusal(admin, letter, decisions or {}, lock=True)):
         raise Refused(why)
     yield from _decide(admin, letter, decisions or {})
-    outcome = yield from _inbox_back(admin, letter)
+    outcome = yield from _reopen_inbox_row(admin, letter)
     if outcome != "redriven":
         yield from let_key_go(admin, letter)
-        # Only a parked message closes a redriven dead letter. The one that waits has its own, or makes one if it fails.
+        # A redriven dead letter is closed only when its parked message ends, and none is parked here, so close it now. A
+        # message that is already waiting has its own dead letter, or gets one if it fails.
         yield from dead_letter_rows.close(admin, letter_id, "done" if outcome == "already_done" else "discarded")
         detail = {"consumer": letter.consumer, "message_id": letter.message_id, "outcome": outcome}
         if outcome == "already_waiting":
@@ -135,35 +137,36 @@ def refusal(
                 f"--effect {undecided[0]}=done:JSON with what it returned (null for nothing), {undecided[0]}=not-done, or "
                 f"{undecided[0]}=repeat where the other side honours the key"
             )
-        for name, made in decisions.items():
-            if not any(_accepts_decision(effect, made) for effect in effects if effect.name == name):
+        for name, verdict in decisions.items():
+            if not any(_accepts_decision(effect, verdict) for effect in effects if effect.name == name):
                 return f"dead letter {letter.id} has no open effect {name!r}; `bothends dead show {letter.id}` lists them"
     if (namesake := (yield from dead_letter_rows.namesake_of(admin, letter))) is not None:
         return _AGAINST[namesake.kind].format(letter=letter.id, id=letter.message_id, other=namesake.letter_id)
     return None
 
 
-def _accepts_decision(effect: effect_rows.EffectState, made: Decision) -> bool:
-    """A result that an operator gave may be replaced. A refusal after ``repeat`` leaves the earlier call open."""
+def _accepts_decision(effect: effect_rows.EffectState, verdict: Decision) -> bool:
+    """Returns whether an operator may decide the outcome of this external call. A result that an operator gave may be replaced.
+    If the call was refused after a ``repeat`` decision, the outcome of the earlier call is still unknown."""
     if effect.state == "refused":
         return effect.decided_by == "repeat"
-    return effect.state in (*_UNKNOWN, "not_sent") or effect.decided_by == made.verdict == "done"
+    return effect.state in (*_UNKNOWN, "not_sent") or effect.decided_by == verdict.verdict == "done"
 
 
 def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision]) -> Steps[None]:
-    for name, made in decisions.items():
+    for name, verdict in decisions.items():
         # With "repeat", the operator overrides the handler's own if_unknown=, which would hold the key again.
         yield from effect_rows.decide(
             admin,
             letter.inbox,
             name,
-            state="completed" if made.verdict == "done" else "not_sent",
-            verdict=made.verdict,
-            result=made.result,
+            state="completed" if verdict.verdict == "done" else "not_sent",
+            verdict=verdict.verdict,
+            result=verdict.result,
         )
 
 
-def _inbox_back(admin: AdminSteps, letter: DeadLetter) -> Steps[Outcome]:
+def _reopen_inbox_row(admin: AdminSteps, letter: DeadLetter) -> Steps[Outcome]:
     if (yield from inbox_rows.mark_parked(admin, letter.inbox)):
         return "redriven"
     is_processed = yield from inbox_rows.is_processed(admin, letter.inbox)
@@ -174,11 +177,13 @@ def _inbox_back(admin: AdminSteps, letter: DeadLetter) -> Steps[Outcome]:
 
 def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
     queue = letter.queue
-    if letter.key is None:  # it could not be decoded, so it has no key: it waits alone, under its position in the log
-        alone = f"{letter.topic}/{letter.partition}/{letter.offset}{letter.log and '/' + letter.log}"
-        queue = queue._replace(keyed=False, key=alone.encode())
-    # The key first: a worker that receives a later message of this key must find it blocked. If another dead letter holds the
-    # key, the message waits until that one is settled; otherwise those behind that one would overtake it.
+    # The message could not be decoded, so it has no key. Park it under its position in the log.
+    if letter.key is None:
+        position_key = f"{letter.topic}/{letter.partition}/{letter.offset}{letter.log and '/' + letter.log}"
+        queue = queue._replace(keyed=False, key=position_key.encode())
+    # Block the key before parking the message: a worker that receives a later message of this key must find it blocked. If
+    # another dead letter holds the key, leave it held until that dead letter is closed. Otherwise the messages behind that dead
+    # letter would overtake it.
     if (
         not letter.keyed
         or not (yield from key_rows.is_held_once_locked(admin, queue))
@@ -190,7 +195,8 @@ def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
 
 @dataclass(frozen=True, slots=True)
 class Sorted:
-    """Ready and overtaken dead letters. ``unsure`` counts those of ``overtaken`` whose range was not read to the end."""
+    """Dead letters, split into those that can be redriven in order and those that later messages of their key have overtaken.
+    ``unsure`` counts those in ``overtaken`` for which that could not be checked completely."""
 
     ready: Sequence[DeadLetter]
     overtaken: Sequence[DeadLetter] = ()
@@ -205,7 +211,7 @@ def sort(
     *,
     read_max: int = READ_MAX,
 ) -> Sorted:
-    """Runs ``sorting`` without a time limit."""
+    """Splits dead letters into ready and overtaken ones, by running ``sorting`` on ``connection`` without a time limit."""
     return run(sorting(admin, broker_of, letters, read_max), connection)
 
 
@@ -215,36 +221,40 @@ def sorting(
     letters: Sequence[DeadLetter],
     read_max: int,
 ) -> Steps[Sorted]:
-    """Sorts ``letters`` into ready and overtaken ones. ``broker_of`` gives the broker of a consumer; without one, each dead
-    letter whose key is not held counts as unsure."""
+    """Splits dead letters into those that are ready to redrive and those that later messages of their key have overtaken.
+    ``broker_of`` returns a consumer's broker; if it returns None, each dead letter whose key is not held counts as unsure."""
     partitions: dict[tuple[str, str, int], list[DeadLetter]] = {}
     for letter in letters:
         if letter.old_copy or not letter.keyed or letter.key is None:
             continue
         if not (yield from key_rows.is_held(admin, letter.queue)):
             partitions.setdefault((letter.consumer, letter.topic, letter.partition), []).append(letter)
-    resent = [letter for letter in letters if letter.old_copy and letter.keyed]  # later events lie before them in the log
-    gone = {letter.id for letter in resent}
+    # A resent copy comes after its key's later events in the log, so reading on from it would not find them.
+    resent = [letter for letter in letters if letter.old_copy and letter.keyed]
+    overtaken_ids = {letter.id for letter in resent}
     unsure = sum(letter.reason != "late" for letter in resent)
     for (consumer, _, _), group in partitions.items():
         broker = broker_of(consumer)
         try:
-            found, whole = (set[int](), False) if broker is None else (yield from _overtaken(admin, broker, group, read_max))
-        except (ConfigError, PositionLost, PublishError):  # told as unsure: the redrive itself needs no broker
-            found = set[int]()
+            group_overtaken, whole = (
+                (set[int](), False) if broker is None else (yield from _overtaken(admin, broker, group, read_max))
+            )
+        except (ConfigError, PositionLost, PublishError):
+            # Report these as unsure instead of failing, since the redrive itself needs no broker.
+            group_overtaken = set[int]()
             whole = False
-        gone |= found if whole else {letter.id for letter in group}
-        unsure += 0 if whole else len(group) - len(found)
-    return Sorted([x for x in letters if x.id not in gone], [x for x in letters if x.id in gone], unsure)
+        overtaken_ids |= group_overtaken if whole else {letter.id for letter in group}
+        unsure += 0 if whole else len(group) - len(group_overtaken)
+    return Sorted([x for x in letters if x.id not in overtaken_ids], [x for x in letters if x.id in overtaken_ids], unsure)
 
 
 def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], read_max: int) -> Steps[tuple[set[int], bool]]:
     """Returns the ids of the overtaken dead letters in ``group``, which are of one consumer and partition, and whether all
     records up to the consumer's position were read."""
-    one = group[0]
-    topic = one.topic
-    partition = one.partition
-    name = (yield from consumer_row(admin, one.consumer)).group
+    first = group[0]
+    topic = first.topic
+    partition = first.partition
+    name = (yield from consumer_row(admin, first.consumer)).group
     position, low = next(((x.position, x.low) for x in broker.lag(name, [topic]) if x.partition == partition), (-1, 0))
     log = broker.topic_ids([topic]).get(topic, "")
     by_key: dict[bytes | None, list[tuple[int, int]]] = {}
@@ -254,19 +264,19 @@ def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], r
         by_key.setdefault(letter.record_key, []).append((letter.id, offset))
     begin = min(offset for letters in by_key.values() for _, offset in letters) + 1
     expired = begin < min(low, position)
-    ignored = set((yield from seen(admin, "ignored", one.consumer_id)))
-    ignored -= set((yield from seen(admin, "received", one.consumer_id)))
-    found = set[int]()
+    ignored = set((yield from seen(admin, "ignored", first.consumer_id)))
+    ignored -= set((yield from seen(admin, "received", first.consumer_id)))
+    overtaken_ids = set[int]()
     records = (record for page in pages(broker, topic, partition, max(begin, low), position) for record in page)
     for record in islice(records, read_max):
         for id_, offset in by_key.get(record.key, ()):
             if (
                 offset < record.origin.offset
-                and id_ not in found
-                and (yield from _was_processed(admin, one.consumer_id, record.headers, ignored))
+                and id_ not in overtaken_ids
+                and (yield from _was_processed(admin, first.consumer_id, record.headers, ignored))
             ):
-                found.add(id_)
-    return found, not expired and next(records, None) is None
+                overtaken_ids.add(id_)
+    return overtaken_ids, not expired and next(records, None) is None
 
 
 def _was_processed(admin: AdminSteps, consumer: int, headers: Headers, ignored: set[str]) -> Steps[bool]:

@@ -1,6 +1,6 @@
 """Redrives many dead letters as a job, which outlives the process that started it. For scheduled jobs, see ``jobs.py``.
 
-``start`` writes down the selected dead letters. ``advance`` redrives the next few and counts the results, in one transaction
+``start`` stores the list of selected dead letters. ``advance`` redrives the next few and counts the results, in one transaction
 that locks the job's row. So any process may call it, and may die at any moment. Workers take over each job that no process has
 advanced for three seconds.
 """
@@ -33,13 +33,13 @@ __all__ = ["JOB_MAX", "advance", "cancel", "due", "follow", "job", "jobs", "star
 JOB_MAX = 100_000
 """Largest number of dead letters in one job."""
 WAITING_MAX = 1_000
-"""Largest number of a job's messages that wait for a worker. More could fill the room for parked messages."""
+"""Largest number of a job's messages that wait for a worker. More could use up the capacity for parked messages."""
 _BATCH = 50
 _REFUSALS_MAX = 10
 _RECENT_MAX = 1_000
 _LOOK_S, _TAKE_OVER_S, _UNATTENDED_S = 0.2, 3.0, 10.0
 _LOCK_S, _FROZEN_S = 0.2, 10.0
-"""Seconds that a batch waits for a lock, and that it keeps its own if its process freezes."""
+"""Seconds that a batch waits for a lock, and seconds that it keeps its own locks if its process freezes."""
 
 
 def start(
@@ -52,10 +52,11 @@ def start(
     stop_after_failures: int | None = None,
     decisions: Mapping[str, Decision] | None = None,
 ) -> Steps[int]:
-    """Starts a job for the first ``most`` (at most ``JOB_MAX``) dead letters that ``wanted`` selects, and returns its number.
+    """Starts a redrive job for the first ``most`` (at most ``JOB_MAX``) dead letters that ``wanted`` selects, and returns its
+    number.
 
-    With ``wanted.seen``, the same selection again returns the same job. ``rate`` limits the dead letters per second.
-    ``stop_after_failures`` stops the job once so many are dead again. Raises ConfigError for a value out of range.
+    With ``wanted.seen``, repeating the same selection returns the same job. ``rate`` limits the dead letters per second.
+    ``stop_after_failures`` stops the job once that many have failed again. Raises ConfigError for a value out of range.
     """
     if rate is not None and not 0.001 <= rate <= 10_000:
         raise ConfigError(f"a redrive cannot have the rate {rate:g}; give 0.001 to 10000 dead letters per second")
@@ -69,7 +70,7 @@ def start(
         by=actor.by,
         reason=actor.reason,
         fingerprint=wanted.fingerprint or "",
-        decisions=[str(one) for one in (decisions or {}).values()],
+        decisions=[str(verdict) for verdict in (decisions or {}).values()],
         rate=rate,
         stop_after_failures=stop_after_failures,
     )
@@ -89,27 +90,27 @@ def start(
 
 
 def job(admin: AdminSteps, number: int) -> Steps[dict[str, Any]]:
-    """Returns a job with its progress. Raises NotThere if there is none with that number.
+    """Returns a redrive job with its progress. Raises OperatorTargetNotFound if there is none with that number.
 
-    Of its ``total``, ``left`` have not had their turn, ``skipped`` were redriven or discarded by others meanwhile, and
-    ``redriven`` are ``waiting``, ``done`` or have ``failed_again``. It is ``unattended`` if no worker advances it.
+    Of its ``total``, ``left`` are not processed yet, ``skipped`` were redriven or discarded by others meanwhile, and
+    ``redriven`` are ``waiting``, ``done`` or have ``failed_again``. The job is ``unattended`` if no worker advances it.
     """
-    found = yield from redrive_job_rows.find(admin, number, unattended_s=_UNATTENDED_S)
-    if found is None:
+    row = yield from redrive_job_rows.find(admin, number, unattended_s=_UNATTENDED_S)
+    if row is None:
         raise NotThere(f"there is no redrive job {number}; `bothends dead jobs` shows them")
-    return _with_sums(found)
+    return _with_sums(row)
 
 
 def jobs(admin: AdminSteps, limit: int = 20, prefixes: Sequence[str] = ()) -> Steps[list[dict[str, Any]]]:
-    """Returns the newest jobs. With ``prefixes``, only those of consumers whose full name begins with one of them."""
-    found = yield from redrive_job_rows.newest(admin, _RECENT_MAX if prefixes else limit, unattended_s=_UNATTENDED_S)
-    wanted = [one for one in found if not prefixes or any(name.startswith(tuple(prefixes)) for name in one.consumers)]
-    return [_with_sums(one) for one in wanted[:limit]]
+    """Returns the newest redrive jobs. With ``prefixes``, only those of consumers whose full name begins with one of them."""
+    rows = yield from redrive_job_rows.newest(admin, _RECENT_MAX if prefixes else limit, unattended_s=_UNATTENDED_S)
+    wanted = [row for row in rows if not prefixes or any(name.startswith(tuple(prefixes)) for name in row.consumers)]
+    return [_with_sums(row) for row in wanted[:limit]]
 
 
-def _with_sums(found: Job) -> dict[str, Any]:
-    row = found._asdict()
-    return row | {"left": _left(row), "redriven": found.waiting + found.done + found.failed_again}
+def _with_sums(stored: Job) -> dict[str, Any]:
+    row = stored._asdict()
+    return row | {"left": _left(row), "redriven": stored.waiting + stored.done + stored.failed_again}
 
 
 def _left(row: Mapping[str, Any]) -> int:
@@ -117,46 +118,51 @@ def _left(row: Mapping[str, Any]) -> int:
 
 
 def cancel(admin: AdminSteps, number: int, actor: Actor) -> Steps[bool]:
-    """Ends a job. What it has redriven still runs; the rest stays dead. Returns False if it had ended already."""
+    """Cancels a redrive job. Messages that it has already redriven still run; the rest stay dead letters. Returns False if the
+    job had already ended."""
     ended = yield from redrive_job_rows.cancel(admin, number)
-    found = yield from job(admin, number)
+    progress = yield from job(admin, number)
     if ended:
-        yield from audit(admin, actor, "dead cancel", f"redrive job {number}", {"left": found["left"]})
+        yield from audit(admin, actor, "dead cancel", f"redrive job {number}", {"left": progress["left"]})
     return ended
 
 
 def due(admin: AdminSteps) -> Steps[list[int]]:
-    """Returns the unfinished jobs that no process is advancing."""
+    """Returns the unfinished redrive jobs that no process is advancing."""
     return redrive_job_rows.due(admin)
 
 
 def take_over(admin: AdminSteps, number: int) -> Steps[bool]:
-    """Keeps other workers from taking over a job that is due. Returns False if one was quicker."""
+    """Claims an unattended redrive job for a few seconds, so that other workers leave it alone. Returns False if another worker
+    has claimed it first."""
     return redrive_job_rows.take_over(admin, number, _TAKE_OVER_S)
 
 
 def follow(connection: Connection, admin: AdminSteps, number: int, *, patience_s: float) -> Iterator[dict[str, Any]]:
-    """Advances a job, and yields it after each batch. Ends when all is counted, or nothing has moved for ``patience_s``."""
+    """Advances a redrive job, and yields its progress after each batch. Ends when all results are counted, or when nothing has
+    changed for ``patience_s``."""
     before = None
     moved_at = time.monotonic()
     while True:
         began = time.monotonic()
-        found = advance(connection, admin, number)
+        progress = advance(connection, admin, number)
         ended = time.monotonic()
-        yield found
-        if found["state"] != "running" and not found["waiting"]:
+        yield progress
+        if progress["state"] != "running" and not progress["waiting"]:
             return
-        if before is None or found["changed_at"] != before["changed_at"]:
+        if before is None or progress["changed_at"] != before["changed_at"]:
             moved_at = ended
         elif ended - moved_at > patience_s:
             return
-        full = (found["total"] if before is None else before["left"]) - found["left"] >= _BATCH
-        time.sleep(min(ended - began, 1.0) if full else _LOOK_S)  # half of the time is left to other writers
-        before = found
+        full = (progress["total"] if before is None else before["left"]) - progress["left"] >= _BATCH
+        # After a full batch, pause for as long as it took, so that other writers get half of the time.
+        time.sleep(min(ended - began, 1.0) if full else _LOOK_S)
+        before = progress
 
 
 def advance(connection: Connection, admin: AdminSteps, number: int) -> dict[str, Any]:
-    """Does one batch of a job, and returns the job. While a handler has locked what the batch needs, nothing moves."""
+    """Runs one batch of a redrive job, and returns the job's progress. Does nothing if a handler holds a lock that the batch
+    needs."""
     try:
         in_transaction(connection, partial(_batch, admin, number))
     except Exception as error:
@@ -178,14 +184,15 @@ def _batch(admin: AdminSteps, number: int) -> Steps[None]:
     if row["state"] == "running" and failures is not None and row["failed_again"] >= failures:
         row["state"] = "stopped"
     if row["state"] == "running":
-        # Each success makes room for one more. So if the fix does not work, only as many fail as were allowed to.
-        room = WAITING_MAX if failures is None else min(WAITING_MAX, failures - row["failed_again"] + row["done"])
-        count = max(0, min(_BATCH, room - runnable))
+        # Each success allows one more message to be redriven. So if the fix does not work, at most ``stop_after_failures``
+        # messages fail again.
+        capacity = WAITING_MAX if failures is None else min(WAITING_MAX, failures - row["failed_again"] + row["done"])
+        count = max(0, min(_BATCH, capacity - runnable))
         if rate is not None:
             earned = 1.0 if paced is None else max(0.0, min((now_s - paced) * rate, 1.0 + rate * 2 * _LOOK_S))
             count = min(count, int(earned))
             paced = now_s - (earned - count) / rate
-        yield from _send(admin, row, count, {one.name: one for one in map(decision, decisions)})
+        yield from _send(admin, row, count, {verdict.name: verdict for verdict in map(decision, decisions)})
         if not _left(row) and not row["waiting"]:
             row["state"] = "finished"
     else:
@@ -204,9 +211,9 @@ def _batch(admin: AdminSteps, number: int) -> Steps[None]:
 
 
 def _count_results(admin: AdminSteps, row: dict[str, Any]) -> Steps[int]:
-    """Counts in ``row`` the redriven messages that have ended. Returns how many of the others can run: those of a held key,
-    and those before which a version is missing, may wait for a later dead letter of this very job, so they must not keep it
-    from its turn."""
+    """Adds the results of finished redriven messages to the job's counts in ``row``. Returns how many of the unfinished ones
+    can run. Messages with a held key or a missing earlier version are not counted: they may be waiting for a later dead letter
+    of this job, so they must not keep it from being redriven."""
     fates = yield from redrive_job_rows.fates(admin, row["id"])
     ended = {letter: fate or "skipped" for letter, fate in fates if fate not in ("held", "runnable")}
     for result in ended.values():
@@ -227,7 +234,7 @@ def _send(admin: AdminSteps, row: dict[str, Any], count: int, decisions: Mapping
 
 
 def _redrive(admin: AdminSteps, row: dict[str, Any], letter: int, decisions: Mapping[str, Decision]) -> Steps[str]:
-    """Redrives one dead letter, and returns the count that it belongs to."""
+    """Redrives one dead letter of a job. Returns the name of the counter to increment: "waiting", "skipped" or "refused"."""
     try:
         outcome = yield from redrive(admin, letter, Actor(row["by"], row["reason"]), decisions)
     except Refused as error:

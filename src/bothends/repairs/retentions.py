@@ -20,18 +20,18 @@ def retentions_beside(app: App, service: Service) -> list[Retention]:
     """Returns the retention of each service of the application that uses the same tables as ``service``, itself included."""
     place = app.settings[service.name].database_url, service.schema
     return [
-        Retention(one.name, one.source, settings.history_keep_days * _DAY_S, settings.given_id_keep_days * _DAY_S)
-        for one in app.services
-        if ((settings := app.settings[one.name]).database_url, one.schema) == place
+        Retention(other.name, other.source, settings.history_keep_days * _DAY_S, settings.given_id_keep_days * _DAY_S)
+        for other in app.services
+        if ((settings := app.settings[other.name]).database_url, other.schema) == place
     ]
 
 
 def record(admin: AdminSteps, ours: Sequence[Retention]) -> Steps[dict[str, Retention]]:
-    """Inside. Stores ``ours``, and returns what all services have stored, by their names. Raises ConfigError for a row that
-    cannot be read, since it may have the longest retention."""
-    found = yield from retention_rows.stored(admin)
-    for one in sorted(ours):
-        if found.get(one.service) != one:
-            yield from retention_rows.save(admin, one)
-            found[one.service] = one
-    return found
+    """Stores the retentions in ``ours``, and returns the stored retentions of all services by name. Runs in the caller's
+    transaction. Raises ConfigError for a row that cannot be read, since it may have the longest retention."""
+    stored = yield from retention_rows.stored(admin)
+    for retention in sorted(ours):
+        if stored.get(retention.service) != retention:
+            yield from retention_rows.save(admin, retention)
+            stored[retention.service] = retention
+    return stored

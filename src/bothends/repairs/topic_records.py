@@ -12,14 +12,14 @@ __all__ = ["has_unread", "newest", "pages"]
 
 _PAGE = 500
 _SURPLUS = 4
-"""``newest`` ends a range when it has read so many times more records than it was asked for."""
+"""``newest`` stops reading a range once its surplus of records is this many times the number that was asked for."""
 
 
 def pages(broker: Broker, topic: str, partition: int, begin: int, end: int) -> Iterator[list[Record]]:
-    """Yields the records of one partition from the offset ``begin`` on, without ``end``, in pages of at most 500."""
+    """Yields the records of one partition from offset ``begin`` up to, but excluding, ``end``, in pages of at most 500."""
     while begin < end:
-        found = broker.read(topic, partition=partition, offset=begin, max_records=min(_PAGE, end - begin))
-        page = [record for record in found if record.origin.offset < end]
+        records = broker.read(topic, partition=partition, offset=begin, max_records=min(_PAGE, end - begin))
+        page = [record for record in records if record.origin.offset < end]
         if not page:
             return
         yield page
@@ -27,8 +27,8 @@ def pages(broker: Broker, topic: str, partition: int, begin: int, end: int) -> I
 
 
 def newest(broker: Broker, topic: str, most: int) -> Iterator[list[Record]]:
-    """Yields the ``most`` newest records of each partition, in pages. Where offsets have gaps that the broker does not tell,
-    earlier ranges follow later ones, and the last range may bring more records. Raises PublishError."""
+    """Yields the ``most`` newest records of each partition, in pages. If offsets have gaps that the broker does not report,
+    earlier ranges are read after later ones, and the last range may add extra records. Raises PublishError."""
     for lag in broker.lag("bothends-reader", [topic]):
         wanted = most
         width = most
@@ -45,13 +45,14 @@ def newest(broker: Broker, topic: str, most: int) -> Iterator[list[Record]]:
 
 
 def has_unread(broker: Broker, lag: Lag, end: int) -> bool:
-    """Returns whether a record lies between the group's position and the offset ``end``. Offsets alone do not tell: no position
-    passes the marker of a Kafka transaction, or its aborted records, while no worker runs."""
+    """Returns whether a record lies between the group's position and the offset ``end``. Comparing offsets is not enough: while
+    no worker runs, the position does not pass the marker of a Kafka transaction or its aborted records."""
     position = max(lag.position, lag.low)
     if position >= min(end, lag.high):
         return False
     try:
-        found = broker.read(lag.topic, partition=lag.partition, offset=position, max_records=1)
-    except PositionLost:  # they have just expired; the next answer has the new ``low``
+        records = broker.read(lag.topic, partition=lag.partition, offset=position, max_records=1)
+    # The records have just expired. The next lag report has the new ``low``.
+    except PositionLost:
         return True
-    return bool(found) and found[0].origin.offset < end
+    return bool(records) and records[0].origin.offset < end

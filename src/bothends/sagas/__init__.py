@@ -1,1 +1,2 @@
-"""Works on sagas from above the engine: fires their deadlines, searches their states, and serves operators."""
+"""Saga support outside the engine: fires deadlines, explores a saga's reachable states, and implements the operator
+commands."""

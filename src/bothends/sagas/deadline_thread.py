@@ -1,7 +1,8 @@
-"""Fires the deadlines of all sagas of a process, each once its consumer has read what the broker had at the due time.
+"""Fires the deadlines of all sagas of a process. A deadline fires only after its consumer has read everything that the broker
+had at the due time.
 
-While none is due it sends one statement a second, and asks the broker nothing. It never stops a worker: ``health`` reports
-deadlines that are overdue.
+While no deadline is due, the thread runs one statement a second, and does not contact the broker. It never stops a worker:
+``health`` reports deadlines that are overdue.
 """
 
 from __future__ import annotations
@@ -27,18 +28,18 @@ __all__ = ["DeadlineThread"]
 
 ROUND_S = 1.0
 QUIET_S, BUSY_S = 75.0, 3_600.0
-"""A queue has no end to read up to. A deadline there waits for so many seconds in which the worker has kept up, or for so
-many in which it has read at all."""
+"""A queue has no end offset to read up to. There, a deadline waits for ``QUIET_S`` seconds in which the worker has kept up, or
+for ``BUSY_S`` seconds in which it has been reading at all."""
 _BATCHES_MAX = 20
 _REST_FACTOR = 4
-"""It rests at least so many times as long as a round has taken."""
+"""The thread pauses for at least this multiple of the last round's duration, up to ``_REST_MAX_S``."""
 _REST_MAX_S = 10.0
 _CLOSE_S = 2.0
 _log = logs.get("worker")
 
 
 class _Watch:
-    """Follows how far the consumer of one saga has read."""
+    """Tracks how far the consumer of one saga has read."""
 
     def __init__(self, worker: Worker, group: str, broker: Broker) -> None:
         self._worker = worker
@@ -55,8 +56,8 @@ class _Watch:
             ]
 
     def read_until_s(self, now_s: float) -> float:
-        """Returns the database's time whose messages have all been read. Raises PublishError."""
-        return max(one.caught_up_to(int(now_s * 1000), time.monotonic()) for one in self._measures) / 1000
+        """Returns the database time up to which the consumer has read all messages. Raises PublishError."""
+        return max(measure.caught_up_to(int(now_s * 1000), time.monotonic()) for measure in self._measures) / 1000
 
     def _was_idle(self) -> bool:
         before, self._idle_count = self._idle_count, self._worker.idle_loop_count
@@ -69,8 +70,9 @@ class _Watch:
 
 
 class DeadlineThread:
-    """Serves ``workers``, which must have the same host and broker, and be added before ``run``. ``open_broker`` returns a
-    client of its own, which this closes; without it the workers' client is used."""
+    """Runs the thread that fires saga deadlines for ``workers``, which must have the same host and broker, and be added before
+    ``run``. ``open_broker`` returns a separate broker client, which the thread closes; without it the workers' client is
+    used."""
 
     def __init__(self, open_broker: Callable[[], Broker] | None) -> None:
         self.workers: list[Worker] = []
@@ -80,7 +82,7 @@ class DeadlineThread:
         self._warn_at = 0.0
 
     def join_timeout_s(self) -> float:
-        """Returns how long a stop should wait for ``run``, which a silent broker can block."""
+        """Returns how long a shutdown should wait for ``run`` to return, since an unresponsive broker can block it."""
         return _CLOSE_S
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
@@ -95,7 +97,11 @@ class DeadlineThread:
             self._own_broker.close()
 
     def _do_round(self, connection: Connection) -> None:
-        joined = {found.row.id: (one, found.row.group) for one in self.workers if (found := one.active_registration)}
+        joined = {
+            registration.row.id: (worker, registration.row.group)
+            for worker in self.workers
+            if (registration := worker.active_registration)
+        }
         due = run(find_due(self.workers[0].store.admin, list(joined)), connection) if joined else {}
         self._watches = {number: watch for number, watch in self._watches.items() if number in due}
         for number, now_s in due.items():

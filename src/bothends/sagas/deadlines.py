@@ -1,4 +1,4 @@
-"""Turns due deadlines into messages of the saga's own topic. From there on they are retried and traced like any other."""
+"""Turns due saga deadlines into messages in the saga's own topic, which are then retried and traced like any other message."""
 
 from __future__ import annotations
 
@@ -19,22 +19,23 @@ __all__ = ["BATCH_MAX", "DeadlineFiring", "Parked"]
 
 BATCH_MAX = 100
 _HELD_S = 5.0
-"""Seconds after which an instance with a parked message is looked at again."""
+"""Seconds after which the deadlines of an instance with a parked message are checked again."""
 _AGAIN_S = 600.0
-"""Seconds after which a deadline that had no effect is sent again at first; the wait then doubles. It gets a new id, since the
-last one may have been discarded, or been read before its step after a restore."""
+"""Seconds after which a deadline that had no effect is first sent again; the wait then doubles. The new message gets a new id,
+since the previous one may have been discarded, or been read before its step after a restore."""
 _ROUNDING_S = 1e-4
 
 
 class Parked(NamedTuple):
-    """The instances that have parked messages: events name them by key, answers by id."""
+    """The saga instances that have parked messages: by key for parked events, and by instance id for parked replies."""
 
     keys: set[str]
     ids: set[str]
 
 
 class DeadlineFiring:
-    """``number`` is that of the saga's consumer. Any number of processes may fire at once."""
+    """Adds a message to the outbox for each due deadline of one saga. ``number`` is the id of the saga's consumer. Any number
+    of processes may do this at once."""
 
     def __init__(self, consumer: Consumer, number: int, store: Store, outbox: OutboxSteps) -> None:
         assert consumer.saga is not None
@@ -45,31 +46,33 @@ class DeadlineFiring:
         self._outbox = outbox
 
     def find_parked(self) -> Steps[Parked]:
-        """Alone. Must follow the look at the broker, since a message is parked before it is acknowledged. ``parked_max``
-        limits its work."""
-        found = Parked(set(), set())
+        """Returns the saga instances that have parked messages. Runs outside a transaction. Call it after asking the broker for
+        the consumer's progress, since a message is parked before it is acknowledged. ``parked_max`` bounds the work."""
+        parked = Parked(set(), set())
         after = None
         while page := (yield from sagas.read_parked(self._texts, self.number, after, BATCH_MAX)):
             for stored in page:
-                self._note_instance(stored, found)
+                self._note_instance(stored, parked)
             after = page[-1]
-        return found
+        return parked
 
-    def _note_instance(self, stored: StoredMessage, found: Parked) -> None:
+    def _note_instance(self, stored: StoredMessage, parked: Parked) -> None:
         delivery = read_stored(self._consumer, stored)
         if stored.queue.topic == self._saga.replies and delivery.message is not None:
-            found.ids.add(instance_of(request_of(delivery.message)))
+            parked.ids.add(instance_of(request_of(delivery.message)))
             return
         try:
-            found.keys.add(self._saga.key_of(delivery.event))
-        except Exception:  # its own run reports that; until then the record's key is the best guess
-            found.keys.add(stored.queue.key.decode(errors="replace"))
+            parked.keys.add(self._saga.key_of(delivery.event))
+        # The message's own run reports this error. Until then, the record's key is the best guess.
+        except Exception:
+            parked.keys.add(stored.queue.key.decode(errors="replace"))
 
     def fire_batch(self, until_s: float, parked: Parked) -> Steps[int]:
-        """Inside. Fires deadlines up to ``until_s``, a time whose messages the consumer has all read. Returns the number of
-        instances that it has looked at."""
+        """Fires a batch of deadlines that are due by ``until_s``, the time up to which the consumer has read all messages.
+        Postpones those of ``parked`` instances. Runs in the caller's transaction. Returns the number of instances that it has
+        examined."""
         rows = yield from sagas.lock_due(self._texts, self.number, until_s, BATCH_MAX)
-        made = []
+        messages = []
         for row in rows:
             if row.key in parked.keys or row.id in parked.ids:
                 yield from sagas.postpone(self._texts, row, row.age_s + _HELD_S)
@@ -80,7 +83,7 @@ class DeadlineFiring:
                 if row.started_s + due_s > until_s + _ROUNDING_S:
                     next_s = min(next_s, due_s)
                     break
-                made.append(
+                messages.append(
                     outbox_row(
                         Deadline(name),
                         self._consumer.service.source,
@@ -91,6 +94,6 @@ class DeadlineFiring:
                     )
                 )
             yield from sagas.postpone(self._texts, row, next_s)
-        if made:
-            yield from self._outbox.add(made, again=True)
+        if messages:
+            yield from self._outbox.add(messages, again=True)
         return len(rows)

@@ -1,4 +1,4 @@
-"""SagaEnd: what a saga's invariant is given."""
+"""Defines SagaEnd, the final state of a saga instance that is passed to an invariant."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ M = TypeVar("M")
 
 
 class EmittedUnknown(Exception):
-    """A stored instance has emitted events, whose content is not stored."""
+    """An invariant has asked for events that a stored saga instance emitted earlier, whose content is not stored."""
 
 
 class SagaEnd(Generic[S]):
@@ -62,4 +62,8 @@ class SagaEnd(Generic[S]):
 
 def _select(cls: type[M], messages: Iterable[Packed]) -> list[M]:
     declared = describe(cls)
-    return [unpack(one, declared) for one in sorted(messages, key=lambda one: one.body) if one.type == declared.type]
+    return [
+        unpack(message, declared)
+        for message in sorted(messages, key=lambda message: message.body)
+        if message.type == declared.type
+    ]

@@ -1,4 +1,4 @@
-"""Shows operators the instances of a saga, and carries out their two acts."""
+"""Shows the instances of a saga to operators, and lets them abort an instance or resolve a step."""
 
 from __future__ import annotations
 
@@ -27,16 +27,18 @@ _PAGE = 100
 
 
 def chosen(console: Console, name: str | None, service: str | None) -> list[Instances]:
-    """Returns the instances of the saga ``name``, or of all, also those that have left the code with open instances."""
-    names = [console.app.full_name(one) for one in console.app.declared(service) if one.saga is not None]
+    """Returns a SagaInstanceAdmin for the saga ``name``. If ``name`` is None, returns one for each saga, including those that
+    were removed from the code but still have open instances."""
+    names = [console.app.full_name(consumer) for consumer in console.app.declared(service) if consumer.saga is not None]
     for database in console.databases(service) if name is None else ():
         gone = [row for row, owner, declared in console.owned(database) if owner and not declared]
         names += [row.name for row in gone if database.ask(saga_rows.count_open(database.store.admin, row.id))]
-    return [Instances(console, one) for one in (names if name is None else [name])]
+    return [Instances(console, saga_name) for saga_name in (names if name is None else [name])]
 
 
 class Instances:
-    """The instances of one saga. They can be read after it has left the code. Raises ConfigError for another name."""
+    """Lists, shows, aborts and resolves the instances of one saga. They can still be read after the saga was removed from the
+    code. Raises ConfigError if ``name`` is not a saga."""
 
     def __init__(self, console: Console, name: str) -> None:
         service, self.name = console.consumer(name)
@@ -74,7 +76,8 @@ class Instances:
         }
 
     def details(self, key: str) -> dict[str, Any]:
-        """Raises NotThere."""
+        """Returns the summary, state, steps and timeline of the saga instance with this key. Raises OperatorTargetNotFound if
+        there is none."""
         row = self._database.ask(self._find(key))
         instance = row.record.instance
         return self.summary(row) | {
@@ -89,11 +92,13 @@ class Instances:
         }
 
     def abort(self, key: str, actor: Actor) -> str:
-        """Returns the status afterwards, or ``dropped`` for one that had not started. Raises NotThere and Refused."""
+        """Aborts the saga instance with this key. Returns its new status, or ``dropped`` if it had not started. Raises
+        OperatorTargetNotFound and OperatorCommandRefused."""
         return self._database.transact(partial(self._abort, key, actor))
 
     def resolve(self, key: str, step: str, actor: Actor, *, is_done: bool) -> str:
-        """Takes a person's word in place of an answer. Returns the status afterwards. Raises NotThere and Refused."""
+        """Records an operator's statement that a saga step was or was not carried out, in place of its reply. Returns the
+        instance's new status. Raises OperatorTargetNotFound and OperatorCommandRefused."""
         return self._database.transact(partial(self._resolve, key, step, actor, is_done))
 
     def _find(self, key: str, *, lock: bool = False) -> Steps[SagaRow]:
@@ -141,15 +146,16 @@ class Instances:
         except Exception as error:
             raise Refused(f"the saga's handler raises {type(error).__name__}; `bothends sagas check` shows where") from error
         change.note = "by an operator"
-        made = record_change(saga, row, change, "", self._receiver.declared.service.outbox._row, row.started_s + row.age_s)
+        messages = record_change(saga, row, change, "", self._receiver.declared.service.outbox._row, row.started_s + row.age_s)
         yield from save(self._admin, [row])
-        if made:
-            yield from self._receiver.outbox.add(made)
+        if messages:
+            yield from self._receiver.outbox.add(messages)
         return change.instance.status
 
 
 def _name_awaited(step: Step) -> str:
-    """An undo has a name of its own, so that a repeated ``resolve`` of its step cannot call it done."""
+    """Returns the name by which an operator resolves a step. An undo has a name of its own, so that repeating ``resolve`` for
+    the step cannot mark its undo as done."""
     return f"undo:{step.name}" if step.status == "undoing" else step.name
 
 

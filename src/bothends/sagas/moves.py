@@ -1,4 +1,4 @@
-"""Lists what can happen next to an instance, by the saga's samples."""
+"""Lists what can happen next to a saga instance, based on the saga's sample messages."""
 
 from __future__ import annotations
 
@@ -21,21 +21,25 @@ _FAILURE = Failed("handler_error", "the receiver's dead letter has the error")
 
 
 class Node(NamedTuple):
-    """One state of the search."""
+    """One state in the exhaustive search of a saga: the instance, the sample events that can still arrive, and the events
+    emitted so far."""
 
     instance: Instance
     samples: frozenset[int]
-    """The numbers of the samples that can still come."""
+    """The indexes of the samples that can still arrive."""
     emitted: tuple[Packed, ...] = ()
 
 
 class Move(NamedTuple):
+    """One thing that can happen to a saga instance, such as an event, a reply or a timeout, with its description."""
+
     text: str
     signal: Signal
     sample: int | None = None
 
     def fresh_signal(self) -> Signal:
-        """Returns the signal with its message as a worker would decode it, since a handler may change it."""
+        """Returns the signal with a newly decoded copy of its message, as a worker would pass it, since a handler may modify
+        the message."""
         signal = self.signal
         if not isinstance(signal, Event | Answer) or isinstance(signal.value, Failed):
             return signal
@@ -44,8 +48,8 @@ class Move(NamedTuple):
 
 
 class Moves:
-    """Serves the instance ``key``, which has emitted the types ``emitted`` before the search. Raises ConfigError for a sample
-    that the saga could not get."""
+    """Generates the possible transitions of the saga instance ``key`` from the saga's samples. ``emitted`` has the event types
+    that the instance emitted before the search. Raises ConfigError for a sample that the saga could not receive."""
 
     def __init__(self, saga: Definition, key: str, emitted: frozenset[str] = frozenset()) -> None:
         self._saga = saga
@@ -54,15 +58,15 @@ class Moves:
         self._events = [[self._with_key(event, key) for event in group.messages] for group in saga.samples]
         sampled = {type(event) for group in self._events for event in group}
         self.missing = {
-            f"{one.cls.__qualname__} has no sample; give one to saga.sample(...)"
-            for one in saga.events
-            if one.cls not in sampled and one.cls in saga.handlers
+            f"{event_type.cls.__qualname__} has no sample; give one to saga.sample(...)"
+            for event_type in saga.events
+            if event_type.cls not in sampled and event_type.cls in saga.handlers
         }
-        """Says which messages could not be tried."""
+        """A sentence for each message class that could not be tried, because it has no usable sample."""
 
     def _with_key(self, event: object, key: str) -> object:
         saga = self._saga
-        if type(event) not in [one.cls for one in saga.events]:
+        if type(event) not in [event_type.cls for event_type in saga.events]:
             raise ConfigError(
                 f"saga {saga.name} handles no event {type(event).__qualname__}, of which it has a sample; add a handler, or if "
                 f"it is an answer, give it to saga.sample_answers(...)"
@@ -74,7 +78,8 @@ class Moves:
         return event
 
     def after(self, node: Node) -> Iterator[Move]:
-        """No handler hears of a step that is given up. So its results are tried only after the end, and in one order."""
+        """Yields every transition that is possible in the state ``node``. No handler sees the result of a step that was given
+        up, so such results are tried only after the saga has ended, and in only one order."""
         instance = node.instance
         if instance.stage != "running":
             yield from self._settle_one_step(instance)
@@ -97,7 +102,12 @@ class Moves:
             yield Move("an operator asks for an abort", AbortRequested())
 
     def events(self, node: Node) -> Iterator[Move]:
-        sent = {None, *self._emitted, *(one.type for one in node.emitted), *(step.command.type for step in node.instance.steps)}
+        sent = {
+            None,
+            *self._emitted,
+            *(message.type for message in node.emitted),
+            *(step.command.type for step in node.instance.steps),
+        }
         for number in sorted(node.samples):
             for event in self._events[number] if self._saga.samples[number].after in sent else ():
                 if type(event) in self._saga.handlers:
@@ -109,7 +119,8 @@ class Moves:
         if step is not None and step.status == "undoing":
             yield Move(f"{step.name} is undone", Answer(step, CARRIED_OUT, is_of_undo=True))
         elif step is not None:
-            self._saga.step_of(step.command.type)  # else a worker could not read its late answer
+            # Raises if the step is no longer declared, since a worker could then not read its late reply.
+            self._saga.step_of(step.command.type)
             yield Move(f"{step.name} is never carried out", Answer(step, NOT_CARRIED_OUT))
             yield Move(f"{step.name} is carried out after all", Answer(step, CARRIED_OUT))
 
@@ -117,8 +128,8 @@ class Moves:
         if step.command not in self._answers:
             declared = self._saga.step_of(step.command.type)
             command = unpack(step.command, declared.command)
-            given = self._saga.sample_answers.get(declared.command.cls)
-            answers = [] if given is None else list(given(command))
+            make_answers = self._saga.sample_answers.get(declared.command.cls)
+            answers = [] if make_answers is None else list(make_answers(command))
             for cls in [cls for cls in declared.done + declared.refused if cls not in map(type, answers)]:
                 try:
                     answer = _build(cls, command, {})

@@ -1,7 +1,7 @@
-"""Visits every state that one instance can reach, with its real handlers.
+"""Visits every state that one saga instance can reach, running its real handlers.
 
-The search is breadth first, so the first story of a flaw is a shortest one. States that neither a handler nor an invariant
-could tell apart are visited once.
+The search is breadth first, so the first path found to a flaw is a shortest one. States that neither a handler nor an invariant
+could distinguish are visited once.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ Kind = Literal["raises", "never_ends", "undo", "impure", "invariant"]
 
 
 class Visit(NamedTuple):
-    """A state, with the move that has first led to it."""
+    """A saga state that the search has reached, with the transition that first led to it."""
 
     node: Node
     before: Visit | None = None
     move: Move | None = None
     change: Change | None = None
     view: Hashable = None
-    """All that decides what its handlers do from here on."""
+    """The parts of the state that determine what the saga's handlers do from here on."""
     depth: int = 0
 
     def path(self) -> Iterator[Visit]:
@@ -53,20 +53,24 @@ class Visit(NamedTuple):
 
 
 class Flaw(NamedTuple):
+    """A defect that the search has found in a saga, with the state in which it shows."""
+
     kind: Kind
     text: str
-    """Has no content of a message, so it is the same for all instances with this flaw."""
+    """The description. It contains no message content, so it is the same for all instances with this flaw."""
     visit: Visit
     error: Exception | None = None
 
 
 @dataclass
 class Outcome:
+    """The result of searching a saga's states: how much was explored, and which flaws were found."""
+
     states: int = 0
     moves: int = 0
     flaws: dict[str, Flaw] = field(default_factory=dict)
     gaps: set[str] = field(default_factory=set)
-    """Why there is no proof, even without a flaw."""
+    """Reasons why the search does not prove the saga correct, even if it has found no flaw."""
     notes: set[str] = field(default_factory=set)
     is_complete: bool = True
     endings: set[str] = field(default_factory=set)
@@ -74,7 +78,8 @@ class Outcome:
 
 
 def search_from_samples(saga: Definition, states_max: int = STATES_MAX) -> Outcome:
-    """Begins with each sample of a start. An early event is handled right after the start, so it needs no order of its own."""
+    """Searches all states of a saga, beginning with each sample of a starting event. An event that arrives before the start is
+    handled right after it, so that order needs no separate search."""
     outcome = Outcome()
     starts = [(n, event) for n, group in enumerate(saga.samples) for event in group.messages if type(event) in saga.starts]
     for cls in saga.starts.keys() - {type(event) for _, event in starts}:
@@ -96,7 +101,8 @@ def search_from_samples(saga: Definition, states_max: int = STATES_MAX) -> Outco
 
 
 def search_from_row(saga: Definition, row: SagaRow, states_max: int = STATES_MAX) -> Outcome:
-    """Begins with a stored instance. Each event in its timeline uses up a sample, unless the instance expects another."""
+    """Searches all states that a stored saga instance can still reach. Each event in its timeline uses up one sample, unless
+    the instance expects another event of that type."""
     instance = row.record.instance
     timeline = row.record.timeline
     outcome = Outcome()
@@ -117,6 +123,8 @@ def search_from_row(saga: Definition, row: SagaRow, states_max: int = STATES_MAX
 
 
 class _Search:
+    """A breadth-first search over the states of one saga instance, which records what it finds in ``outcome``."""
+
     def __init__(
         self, saga: Definition, key: str, outcome: Outcome, states_max: int, emitted: frozenset[str] = frozenset()
     ) -> None:
@@ -155,7 +163,7 @@ class _Search:
             self._report("raises", f"the state's class lacks the stored {', '.join(unknown)}; write an upcaster", visit)
         elif instance.is_closed:
             self._judge_end(visit)
-        elif (why := self._explain_standstill(visit.node)) is not None:
+        elif (why := self._explain_stuck_state(visit.node)) is not None:
             self._report("never_ends", why, visit)
         else:
             for move in self._moves.after(visit.node):
@@ -173,7 +181,7 @@ class _Search:
         self._outcome.handled.update(change.handled)
         if isinstance(move.signal, AbortRequested) and change.instance.stage != "aborted":
             return  # the operator's command is refused
-        emitted = [*node.emitted, *(one.message for one in change.outgoing if one.role == "emit")]
+        emitted = [*node.emitted, *(outgoing.message for outgoing in change.outgoing if outgoing.role == "emit")]
         reached = Node(change.instance, node.samples - {move.sample}, tuple(sorted(emitted, key=_order_of)))
         following = Visit(reached, visit, move, change, _view_of(reached), visit.depth + 1)
         if again != change:
@@ -186,7 +194,7 @@ class _Search:
             self._report("undo", why, following)
         elif (missed := self._find_missed_event(following)) is not None:
             self._report("never_ends", f"it expects {missed}, which has come before", following)
-        elif change.instance.stage == "running" and any(one.view == following.view for one in visit.path()):
+        elif change.instance.stage == "running" and any(earlier.view == following.view for earlier in visit.path()):
             self._report("never_ends", f"it can repeat {change.instance.phase} for ever", following)
         else:
             self.add(following)
@@ -197,8 +205,9 @@ class _Search:
             self._queue.append(visit)
             self._outcome.states += 1
 
-    def _explain_standstill(self, node: Node) -> str | None:
-        """An event that is not expected may never come, so it rescues no instance."""
+    def _explain_stuck_state(self, node: Node) -> str | None:
+        """Returns why a running saga instance can never continue, or None if it can. Events that it does not expect are
+        ignored, since they may never arrive."""
         instance = node.instance
         if instance.stage != "running" or instance.deadlines() or any(step.is_awaited for step in instance.steps):
             return None
@@ -212,17 +221,18 @@ class _Search:
         return {describe(type(move.signal.value)).type for move in self._moves.events(node) if isinstance(move.signal, Event)}
 
     def _find_missed_event(self, visit: Visit) -> str | None:
-        """Returns the type of an event that has overtaken its ``expect``, has left no trace, and cannot come again.
-        A deadline would hide that."""
+        """Returns the type of an expected event that arrived before its ``expect``, left no trace in the state, and cannot
+        arrive again. Returns None if there is none. This needs its own check, since a deadline would end the wait and hide the
+        flaw."""
         for wait in visit.node.instance.waits:
-            for one in visit.path():
-                if one.before is None or one.change is None or one.before.node.instance.stage != "running":
+            for earlier in visit.path():
+                if earlier.before is None or earlier.change is None or earlier.before.node.instance.stage != "running":
                     break
-                what = one.change.what
+                what = earlier.change.what
                 if what in wait.types:
-                    was_expected = what in one.before.node.instance.awaited or what in one.node.instance.awaited
+                    was_expected = what in earlier.before.node.instance.awaited or what in earlier.node.instance.awaited
                     if not was_expected and what not in self._list_coming(visit.node):
-                        if one.node.instance.state == one.before.node.instance.state:
+                        if earlier.node.instance.state == earlier.before.node.instance.state:
                             return what
                         self._outcome.notes.add(f"it can expect {what} after the last one has come; is that intended?")
                     break
@@ -248,12 +258,13 @@ class _Search:
                 self._restart_with_undos(visit)
 
     def _restart_with_undos(self, visit: Visit) -> None:
-        """So far a step that was undone has counted as one that was refused. An invariant has just told them apart."""
+        """Restarts the search, now distinguishing undone steps from refused ones. They were treated as equal until an invariant
+        read the undos."""
         self._counts_undos = True
         self._outcome.states -= len(self._seen)
         self._seen.clear()
         self._queue.clear()
-        self.add([one for one in visit.path() if one.node.instance.stage != "unstarted"][-1])
+        self.add([earlier for earlier in visit.path() if earlier.node.instance.stage != "unstarted"][-1])
 
     def _report(self, kind: Kind, text: str, visit: Visit, error: Exception | None = None) -> None:
         if len(self._outcome.flaws) < _FLAWS_MAX:
@@ -273,7 +284,8 @@ def _view_of(node: Node) -> Hashable:
 
 
 def _identity_of(node: Node, counts_undos: bool) -> Hashable:
-    """Leaves out the order of steps, why one was given up, and after the end those that have left no effect."""
+    """Returns the key by which the search recognises equivalent saga states. It ignores the order of steps, why a step was
+    given up, and, once the saga has ended, steps that have left no effect."""
     is_running = node.instance.stage == "running"
     steps = frozenset(
         (step.name, step.command, step.undo, step.is_given_up, step.status.replace("failed", "open"))

@@ -28,7 +28,8 @@ class SagaStatusHooks(StatusHooks):
     def add_numbers(
         self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
     ) -> None:
-        """A consumer that has left the code may have been a saga."""
+        """Adds a saga's counts of open and stuck instances to its consumer's status. A consumer that was removed from the code
+        is checked too, since it may have been a saga."""
         if declared is not None and declared.saga is None:
             return
         admin = database.store.admin
@@ -41,12 +42,12 @@ class SagaStatusHooks(StatusHooks):
         if "saga" not in consumer:
             return []
         listing = f"`bothends sagas list {argument(consumer['consumer'])} --stuck` names them"
-        found = []
+        problems = []
         for trouble, count in consumer["saga"]["stuck"].items():
             what, fix = _TROUBLES.get(trouble, (trouble, "look with the newest release"))
             kind = "saga_overdue" if trouble == "overdue" else "saga_stuck"
-            found.append(Problem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble))
-        return found
+            problems.append(Problem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble))
+        return problems
 
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
         if "saga" not in consumer:

@@ -1,4 +1,5 @@
-"""Compares both ends: keeps published events, finds those that a consumer never got, and sends them again (ADR 56).
+"""Verifies delivery from end to end: keeps published events, finds those that a consumer never received, and resends them (ADR
+56).
 
-The engine does not import this package. ``wiring.py`` joins it to relays, workers and ``status``.
+The engine does not import this package. ``wiring.py`` connects it to relays, workers and ``status``.
 """

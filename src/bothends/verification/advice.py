@@ -1,4 +1,4 @@
-"""Gives the advice of ``doctor``: to keep published events, if the broker can lose them."""
+"""Lets ``doctor`` recommend keeping published events if the broker can lose them."""
 
 from __future__ import annotations
 
@@ -47,11 +47,11 @@ _LOSSES = frozenset(
         "unclean-election",
     }
 )
-"""The rules by which a broker, a topic or a queue can lose what was confirmed."""
+"""The ``doctor`` rules which mean that a broker, a topic or a queue can lose confirmed events."""
 
 
 class Advice(NamedTuple):
-    """A way to live with risks that stay. It fails no run."""
+    """A recommendation of ``doctor`` for mitigating risks that remain. It does not make the command fail."""
 
     rule: str
     what: str
@@ -71,14 +71,16 @@ def advise(console: Console, service: str | None, examined: Examined) -> list[Ad
     )
     if not rules:
         return []
-    whom = ", ".join(one.name for one in console.app.chosen(service) if _could_keep(one) and _publishes(console.app, one))
-    if not whom and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
+    names = ", ".join(
+        chosen.name for chosen in console.app.chosen(service) if _could_keep(chosen) and _publishes(console.app, chosen)
+    )
+    if not names and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
         return []
     return [
         Advice(
             "outbox-keep",
             f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
-            f"add outbox_keep=timedelta(days=7) to the Service {f'of {whom}' if whom else 'that publishes them'}, and run "
+            f"add outbox_keep=timedelta(days=7) to the Service {f'of {names}' if names else 'that publishes them'}, and run "
             "`bothends topics create`: consumers then name each lost event, and you can send it again",
         )
     ]
@@ -89,9 +91,10 @@ def _could_keep(service: Service) -> bool:
 
 
 def _publishes(app: App, service: Service) -> bool:
-    """Returns False if the code does not show it: the service may still add the events that it handles. Services of
-    one module know the same events, which then count for those that keep events or have no consumer."""
-    others = {event.type for one in app.services if one.outbox_keep or not one.consumers for event in known_events(one)}
+    """Returns whether the code shows that a service publishes events. It may do so even if this returns False, by adding events
+    that it also handles. Services in one module know the same events; these are then attributed to the services that keep
+    events or have no consumer."""
+    others = {event.type for other in app.services if other.outbox_keep or not other.consumers for event in known_events(other)}
     known = {event.type for event in known_events(service) if event.cls is not JobRun}
     handled = {
         event.type

@@ -1,6 +1,8 @@
-"""Tracks a consumer's progress. It has *caught up* with a manifest when the broker will give it no more of its events.
+"""Tracks a consumer's progress. A consumer has *caught up* with a manifest when the broker will deliver no more of that
+manifest's events to it.
 
-Manifests are known by the ids of their rows, which grow as they arrive. A manifest is sent after its events were confirmed.
+Manifests are identified by their row ids, which increase in order of arrival. A manifest is sent after its events were
+confirmed.
 """
 
 from __future__ import annotations
@@ -20,15 +22,19 @@ _LEASES = 2
 
 
 class ConsumerProgress(Protocol):
+    """Determines how far a consumer has read, so that an event which is absent from its inbox can be declared missing."""
+
     has_positions: bool
 
     def caught_up_to(self, newest: int, now: float) -> int:
-        """Returns the id up to which absent events of manifests will not come any more. ``newest`` is the id of the newest
-        manifest that has arrived, ``now`` is in monotonic seconds. Raises PublishError."""
+        """Returns the highest manifest id that the consumer has caught up with: absent events of manifests up to it will no
+        longer arrive. ``newest`` is the id of the newest manifest received, and ``now`` is in monotonic seconds. Raises
+        PublishError."""
         ...
 
     def note_arrival(self, manifest: int, *, whole: bool) -> None:
-        """Notes that events of this manifest have just come, with ``whole`` its last ones."""
+        """Records that events of this manifest have just arrived. ``whole`` means that none of its events is absent any
+        more."""
         ...
 
     def began_late(self, topic: str) -> bool:
@@ -37,14 +43,16 @@ class ConsumerProgress(Protocol):
 
 
 class _TopicEnds(NamedTuple):
+    """The end offsets of a consumer's topics at one moment, with the id of the newest manifest at that moment."""
+
     newest: int
     topic_ids: dict[str, str]
     ends: dict[Partition, int]
 
 
 class LogProgress:
-    """For a log: notes the ends of the topics, and waits until the stored positions have reached them. The answer comes
-    ``delay_s`` later, when workers have reported which types they have ignored."""
+    """Tracks a consumer's progress on a log broker: records the end offsets of its topics, and waits until its stored positions
+    have reached them. Reports the progress ``delay_s`` later, when workers have reported which event types they ignored."""
 
     has_positions = True
 
@@ -67,7 +75,10 @@ class LogProgress:
         by_partition = {Partition(lag.topic, lag.partition): lag for lag in lags}
         if not all(self._has_all_ends(topic, self._awaited) for topic in self._topics):
             self._awaited = None
-        elif all(one in by_partition and self._has_read(by_partition[one], end) for one, end in self._awaited.ends.items()):
+        elif all(
+            partition in by_partition and self._has_read(by_partition[partition], end)
+            for partition, end in self._awaited.ends.items()
+        ):
             self._reached.append((now, self._awaited.newest))
             self._awaited = None
         while self._reached and now - self._reached[0][0] >= self._delay_s:
@@ -75,9 +86,10 @@ class LogProgress:
         return self._caught_up_to
 
     def _has_all_ends(self, topic: str, noted: _TopicEnds) -> bool:
-        """A broker leaves out denied topics, and partitions without a leader. Of a deleted topic nothing more can come."""
+        """Returns whether ``noted`` has an end offset for every partition of the topic. A broker omits denied topics, and
+        partitions without a leader. A deleted topic counts as complete, since it can deliver nothing more."""
         state = self._broker.topic(topic)
-        return state.state == "missing" or sum(one.topic == topic for one in noted.ends) >= max(1, state.partitions)
+        return state.state == "missing" or sum(partition.topic == topic for partition in noted.ends) >= max(1, state.partitions)
 
     def _has_read(self, lag: Lag, end: int) -> bool:
         return not has_unread(self._broker, lag, end)
@@ -90,12 +102,13 @@ class LogProgress:
 
 
 class QueueProgress:
-    """For queues, which have no ends: waits until none of a manifest's events, and none of an earlier one's, has come in
-    ``patience_s`` seconds in which the consumer kept up. A queue looks empty while a dead worker has its messages, so it waits
-    for at least ``_LEASES`` leases.
+    """Tracks a consumer's progress on queues, which have no end offsets. The consumer has caught up with a manifest once it has
+    kept up for ``patience_s`` seconds in which no event of that manifest, or of an earlier one, has arrived. A queue looks
+    empty while a dead worker holds its messages, so the wait lasts at least ``_LEASES`` leases.
 
-    ``keeps_up`` returns whether this worker has found nothing to read since the last call, and no worker is stuck. Steady
-    traffic leaves no such moment, so it is told whether the newest manifest's events have lately all been there."""
+    ``keeps_up`` returns whether this worker has been idle at some point since the last call, and no worker is stuck. Under
+    steady traffic a worker is never idle, so its argument says whether all events of the newest manifest were recently present.
+    """
 
     has_positions = False
 
@@ -113,13 +126,14 @@ class QueueProgress:
         self._keeps_up = keeps_up
         self._patience_s = patience_s
         self._wait_s = patience_s
-        """The patience, or what the leases asked for when the broker last told them."""
+        """The time to wait: ``patience_s``, or longer if the leases that the broker last reported require it."""
         self._quiet_s = 0.0
         self._asked_at = -patience_s
         self._complete_at = -math.inf
         self._newest = 0
         self._marks: deque[tuple[int, float]] = deque()
-        """The newest manifest at some moments, each with the value of ``_quiet_s`` from which its patience counts."""
+        """Checkpoints, each with the id of the newest manifest at that moment and the value of ``_quiet_s`` at which its wait
+        began."""
         self._caught_up_to = 0
 
     def caught_up_to(self, newest: int, now: float) -> int:
@@ -127,7 +141,7 @@ class QueueProgress:
         if self._keeps_up(now - self._complete_at < self._patience_s / 5) and now - self._asked_at < self._patience_s / 4:
             self._quiet_s += now - self._asked_at
         self._asked_at = now
-        if self._has_room() and newest > (self._marks[-1][0] if self._marks else self._caught_up_to):
+        if self._can_add_mark() and newest > (self._marks[-1][0] if self._marks else self._caught_up_to):
             self._marks.append((newest, self._quiet_s))
         if self._has_waited():
             # Asking also proves that the broker answers, since an outage makes a worker idle too.
@@ -138,8 +152,9 @@ class QueueProgress:
                 self._caught_up_to = self._marks.popleft()[0]
         return self._caught_up_to
 
-    def _has_room(self) -> bool:
-        """The second half of the marks is spread over a whole wait, however long that is."""
+    def _can_add_mark(self) -> bool:
+        """Returns whether another checkpoint may be added. Once half of the capacity is used, the remaining checkpoints are
+        spread over one whole wait, however long that is."""
         half = _MARKS_MAX // 2
         if len(self._marks) < half:
             return True

@@ -1,5 +1,5 @@
-"""Compares a consumer's manifests with its inbox. An absent event is *missing* once the consumer has caught up, if the consumer
-answers for it (ADR 56)."""
+"""Compares a consumer's manifests with its inbox. An absent event is *missing* once the consumer has caught up, if it lies
+within the consumer's coverage: the events that it must have handled (ADR 56)."""
 
 from __future__ import annotations
 
@@ -25,38 +25,39 @@ __all__ = ["REPORTED_S", "InboxComparison"]
 REPORTED_S = 12.0
 """Seconds within which workers report the types that they have ignored."""
 _START_S = 2.0
-"""Seconds after a consumer's start in which an event may have been kept that was published before it."""
+"""An event that was kept up to this many seconds after a consumer's start may have been published before the start."""
 _RELEASE_S = 3_600.0
 """Seconds for which two releases may run side by side."""
 _AT_ONCE = 5
-"""Manifests that one statement reads."""
+"""The number of manifests that one statement reads."""
 _ABSENT_MAX, _MANIFESTS_MAX = 4_000, 200
-"""A round ends after it has looked for so many events in vain, or at so many manifests."""
+"""A scan ends after this many absent events, or after this many manifests."""
 _IGNORED_ROUNDS = 5
 _IN_VAIN_MAX, _MANIFEST_COSTS = 250, 20
-"""Events that are looked for in vain per round, on average, and for how many of them each manifest counts besides."""
+"""The average number of unsuccessful inbox lookups that is allowed per round, and the number of lookups that each manifest
+without progress counts for in addition."""
 _QUEUE_SKIPS_MAX = 4
-"""Rounds without a scan on queues, where only scans tell that events still come."""
+"""The maximum number of rounds without a scan on queues, where only scans show that events are still arriving."""
 _log = logs.get("worker")
 
 
 @dataclass(slots=True)
 class _Scan:
-    """The state of the scans of one kind of manifests: those that wait, or those with missing events."""
+    """The state of the repeated scans over one kind of manifests: those that wait for events, or those with missing events."""
 
     missing: bool
     after: int = 0
-    """The id behind which the next scan goes on."""
+    """The manifest id after which the next scan continues."""
     first_left: float = math.inf
-    """The id of the first manifest in which the last scan has left events."""
+    """The id of the first manifest that still had absent events after the last scan."""
     skips: int = 0
     """Rounds until the next scan."""
 
 
 class InboxComparison:
-    """Compares in rounds. A *scan* reads open manifests, and looks for their events in the inbox. One that finds far fewer
-    events than it misses is followed by rounds without a scan, so that a backlog, a pause or a large loss does not load the
-    database. Any number of workers may compare at once."""
+    """Compares a consumer's manifests with its inbox, in rounds, to find lost events. A *scan* reads open manifests, and looks
+    up their events in the inbox. If a scan finds far fewer events than it misses, the next rounds skip scanning, so that a
+    backlog, a pause or a large loss does not load the database. Any number of workers may compare at once."""
 
     def __init__(self, consumer: Consumer, consumer_id: int, name: str, store: Store, progress: ConsumerProgress) -> None:
         self._consumer = consumer
@@ -67,28 +68,29 @@ class InboxComparison:
         self._types: set[str] = set()
         """The types that this worker handles, or that one of another release has handled lately."""
         self._ended: dict[str, dict[str, float]] = {}
-        """By topic and type, when a handler has left."""
+        """The time at which a handler was removed, by topic and event type."""
         self._paused = False
         self._sources: dict[int, Source] = {}
         self._foreign_sources: list[int] = []
-        """The sources in topics that only workers of another release read. They compare these."""
+        """The sources in topics that only workers of another release read. Those workers compare their manifests."""
         self._waiting = _Scan(missing=False)
         self._missing = _Scan(missing=True)
-        """Each scan begins with the oldest manifest that waits. Those with missing events are scanned in rotation."""
+        """Each scan of waiting manifests begins with the oldest. Manifests with missing events are scanned in rotation."""
         self._awaits_events = False
-        """Whether the last scan has left an event waiting that has a handler. The broker is then asked in every round. For
-        those without a handler, it is asked in every few."""
+        """Whether the last scan left an event waiting that has a handler. If so, the broker is asked for the consumer's
+        progress in every round. For events without a handler, it is asked only every few rounds."""
         self._rounds = 0
         self._skipped = False
 
     def compare_round(self, connection: Connection, now: float) -> bool:
-        """Scans the oldest manifests. Returns whether it should be called again at once."""
+        """Runs one round of comparing manifests with the inbox. Returns whether it should be called again at once."""
         count, newest = run(received_manifests.pending(self._admin, self._consumer_id), connection)
         self._rounds += 1
         waiting = self._waiting
         seldom = self._rounds % _IGNORED_ROUNDS == 0 or (self._skipped and not waiting.skips)
         asks = self._awaits_events or (waiting.first_left < math.inf and seldom)
-        caught_up_to = self._progress.caught_up_to(newest, now) if count and asks else 0  # before the inbox is read
+        # Ask for the progress before reading the inbox. Otherwise an event that is handled in between would look missing.
+        caught_up_to = self._progress.caught_up_to(newest, now) if count and asks else 0
         if not count or (caught_up_to >= waiting.first_left and not self._paused):
             waiting.skips = 0
         self._skipped = waiting.skips > 0
@@ -98,7 +100,8 @@ class InboxComparison:
         return self._scan_manifests(connection, self._missing, 0) or more
 
     def _scan_manifests(self, connection: Connection, scan: _Scan, caught_up_to: int) -> bool:
-        """Returns whether more manifests are likely to be settled now."""
+        """Compares a limited number of open manifests with the inbox, unless ``scan`` skips this round. Returns whether another
+        scan is likely to settle more manifests now."""
         if scan.skips:
             scan.skips -= 1
             return False
@@ -106,7 +109,7 @@ class InboxComparison:
         loaded = False
         scan.first_left = math.inf
         while absent < _ABSENT_MAX and looked_at < _MANIFESTS_MAX:
-            found = run(
+            batch = run(
                 received_manifests.open_manifests(
                     self._admin,
                     self._consumer_id,
@@ -117,38 +120,40 @@ class InboxComparison:
                 ),
                 connection,
             )
-            if not found:
+            if not batch:
                 scan.after = 0
                 break
-            if not loaded or any(one.origin not in self._sources for one in found):
+            if not loaded or any(manifest.origin not in self._sources for manifest in batch):
                 loaded = True
                 run(self._load_consumer(), connection)
-            for one in found:
+            for manifest in batch:
                 if absent >= _ABSENT_MAX:
                     break
-                if scan.missing or one.origin not in self._foreign_sources:
-                    left = self._compare_manifest(connection, one, self._sources.get(one.origin), final=one.id <= caught_up_to)
-                    settled = count_of(one.pages) - left
+                if scan.missing or manifest.origin not in self._foreign_sources:
+                    left = self._compare_manifest(
+                        connection, manifest, self._sources.get(manifest.origin), final=manifest.id <= caught_up_to
+                    )
+                    settled = count_of(manifest.pages) - left
                     absent = absent + left
                     in_vain = in_vain + left - settled + (0 if settled else _MANIFEST_COSTS)
-                    scan.first_left = min(scan.first_left, one.id if left else math.inf)
-                scan.after = one.id
+                    scan.first_left = min(scan.first_left, manifest.id if left else math.inf)
+                scan.after = manifest.id
                 looked_at = looked_at + 1
         skips = max(0, min(in_vain, _ABSENT_MAX)) // _IN_VAIN_MAX
         scan.skips = skips if scan.missing or self._progress.has_positions else min(skips, _QUEUE_SKIPS_MAX)
         return bool(scan.after) and not absent
 
     def _load_consumer(self) -> Steps[None]:
-        """Reads the consumer's sources, its pause, and the types that its releases handle."""
+        """Reads the consumer's sources, whether it is paused, and the event types that its releases handle."""
         admin = self._admin
         consumer_id = self._consumer_id
-        self._sources = {one.id: one for one in (yield from received_manifests.sources(admin, consumer_id))}
+        self._sources = {source.id: source for source in (yield from received_manifests.sources(admin, consumer_id))}
         record = yield from answered(admin, consumer_id)
         self._paused = yield from is_paused(admin, consumer_id)
         self._foreign_sources = [
-            one.id
-            for one in self._sources.values()
-            if one.topic not in self._consumer.topics and record.now_s - one.checked_at < _RELEASE_S
+            source.id
+            for source in self._sources.values()
+            if source.topic not in self._consumer.topics and record.now_s - source.checked_at < _RELEASE_S
         ]
         self._ended = {topic: record.ended(topic) for topic in self._consumer.topics}
         received = yield from seen(admin, "received", consumer_id)
@@ -156,34 +161,36 @@ class InboxComparison:
         lately = [*received.items(), *((name.rpartition(" ")[0], age_s) for name, age_s in handlers.items())]
         self._types = {*self._consumer.handlers, *(type_ for type_, age_s in lately if age_s < _RELEASE_S)}
 
-    def _compare_manifest(self, connection: Connection, one: Open, source: Source | None, *, final: bool) -> int:
-        """Returns how many of the manifest's events are neither there nor newly missing."""
+    def _compare_manifest(self, connection: Connection, manifest: Open, source: Source | None, *, final: bool) -> int:
+        """Looks up a manifest's events in the inbox, and stores the result. With ``final``, absent events are declared missing.
+        Returns how many events are still absent without having just been declared missing."""
         unverified = 0
         left: list[Page] = []
-        if source is not None and (one.missing or source.topic in self._consumer.topics):
+        if source is not None and (manifest.missing or source.topic in self._consumer.topics):
             ended = self._ended.get(source.topic, {})
             handled = {
                 type_
-                for at, by_type in one.pages
+                for at, by_type in manifest.pages
                 for type_ in by_type
-                if one.missing or type_ in self._types or at <= ended.get(type_, NEVER)
+                if manifest.missing or type_ in self._types or at <= ended.get(type_, NEVER)
             }
-            absent = self._find_absent(connection, one, source, handled)
-            # The next release may have a handler for the others, as long as the consumer has not read past them.
-            others = any(type_ not in handled for _, by_type in one.pages for type_ in by_type)
+            absent = self._find_absent(connection, manifest, source, handled)
+            # Events without a handler wait until the consumer has read past them, since the next release may add a handler for
+            # them.
+            others = any(type_ not in handled for _, by_type in manifest.pages for type_ in by_type)
             others_wait = others and self._progress.has_positions and (self._paused or not final)
             final = final and not others_wait
-            self._awaits_events = self._awaits_events or bool(absent and not final and not one.missing)
+            self._awaits_events = self._awaits_events or bool(absent and not final and not manifest.missing)
             if absent or others_wait:
-                left = _filter_pages(one.pages, lambda at, type_, id: id in absent if type_ in handled else others_wait)
+                left = _filter_pages(manifest.pages, lambda at, type_, id: id in absent if type_ in handled else others_wait)
             if final and left:
                 owed = self._select_owed(left, source, run(answered(self._admin, self._consumer_id), connection))
                 left, unverified = owed, count_of(left) - count_of(owed)
         else:
-            unverified = count_of(one.pages)
-        if final or count_of(left) < count_of(one.pages):
+            unverified = count_of(manifest.pages)
+        if final or count_of(left) < count_of(manifest.pages):
             settle = partial(
-                received_manifests.settle, self._admin, one, left, missing=final or one.missing, unverified=unverified
+                received_manifests.settle, self._admin, manifest, left, missing=final or manifest.missing, unverified=unverified
             )
             in_transaction(connection, settle)
         if final and left and source is not None:
@@ -198,19 +205,20 @@ class InboxComparison:
             )
         return 0 if final else count_of(left)
 
-    def _find_absent(self, connection: Connection, one: Open, source: Source, types: Container[str]) -> set[str]:
-        wanted = [id for _, by_type in one.pages for type_, ids in by_type.items() if type_ in types for id in ids]
+    def _find_absent(self, connection: Connection, manifest: Open, source: Source, types: Container[str]) -> set[str]:
+        wanted = [id for _, by_type in manifest.pages for type_, ids in by_type.items() if type_ in types for id in ids]
         absent = (
             run(received_manifests.absent(self._admin, self._consumer_id, source.source, wanted), connection)
             if wanted
             else set()
         )
-        if len(absent) < len(set(wanted)) and not one.missing:
-            self._progress.note_arrival(one.id, whole=not absent)
+        if len(absent) < len(set(wanted)) and not manifest.missing:
+            self._progress.note_arrival(manifest.id, whole=not absent)
         return absent
 
     def _select_owed(self, pages: list[Page], source: Source, record: Answered) -> list[Page]:
-        """Returns those of these events for which the consumer answers, and which the broker had when it began."""
+        """Returns the events in ``pages`` that lie within the consumer's coverage, and that the broker still had when the
+        consumer began."""
         began = record.topics[source.topic].oldest if source.topic in record.topics else None
         if began is None:
             began = record.start(source.topic).at if self._progress.began_late(source.topic) else 0.0
@@ -221,7 +229,7 @@ class InboxComparison:
             clocked = max(began, record.clocked(source.topic, type_))
             return max(record.since(source.topic, type_), clocked + _START_S if source.began < clocked else 0.0)
 
-        live = {one for one in types & self._types if one in self._consumer.handlers or one not in ended}
+        live = {type_ for type_ in types & self._types if type_ in self._consumer.handlers or type_ not in ended}
         since = {type_: since_of(record, type_) for type_ in live}
         former = {type_: (since_of(record.before_the_end(), type_), ended[type_]) for type_ in types & ended.keys()}
 

@@ -1,6 +1,7 @@
-"""Keeps the events that the broker has confirmed, for sources with ``outbox_keep`` (ADR 56).
+"""Stores the events that the broker has confirmed, so that they can be resent, for sources with ``outbox_keep`` (ADR 56).
 
-They must be stored before anything records them as done. A crash in between publishes and keeps them again.
+The events must be stored before anything records them as published. After a crash in between, they are published and stored
+again.
 """
 
 from __future__ import annotations
@@ -21,16 +22,17 @@ from bothends.stores.steps import Steps
 __all__ = ["Keeper"]
 
 _PAGE_BYTES = 4 * 1024 * 1024
-"""Most bytes of a page with several events, and about those of one statement."""
+"""The maximum size in bytes of a page with several events, and roughly that of one statement."""
 _PAGES_MAX = 100
 OFF_S = 60.0
-"""Seconds for which a relay without ``outbox_keep`` must see no declaration of one with it, before it turns keeping off."""
+"""A relay without ``outbox_keep`` turns keeping off only after this many seconds in which no other relay has declared it."""
 _pack = msgspec.msgpack.Encoder().encode
 _json = msgspec.json.Encoder().encode
 
 
 class _Silence(NamedTuple):
-    """For how many ``seconds`` one registration has seen the same declaration, as of its look at ``seen_at``."""
+    """For how many ``seconds`` a relay has seen the same ``outbox_keep`` declaration without a renewal, as of its check at
+    ``seen_at``."""
 
     declared_at: float
     seen_at: float
@@ -38,8 +40,9 @@ class _Silence(NamedTuple):
 
 
 class Keeper:
-    """Gathers confirmed rows of the registration ``me``. ``begin`` sends fenced steps ahead, and returns a function that
-    waits for them, and raises FencedOff if they have done nothing."""
+    """Collects the outbox rows that the broker has confirmed to the relay registration ``me``, and stores them in pages for
+    resending. ``begin`` starts fenced steps without waiting. It returns a function that waits for them, and raises FencedOff if
+    they had no effect."""
 
     def __init__(self, me: int, admin: AdminSteps, held: HeldSteps, begin: Callable[[Steps[bool]], Callable[[], None]]) -> None:
         self._me = me
@@ -56,8 +59,9 @@ class Keeper:
         self._count = self._size = 0
 
     def declare(self, own: Mapping[str, float | None], *, starts: bool = False) -> Steps[None]:
-        """Stores for all relays how many seconds this application's sources keep their events, and reads what others have
-        stored. None turns keeping off only when no relay has declared a time for a while: releases may run side by side."""
+        """Stores, for all relays to see, how many seconds this application's sources keep their events, and reads what others
+        have stored. None turns keeping off only after no relay has declared a retention for a while, since releases may run
+        side by side."""
         keeps = yield from kept_events.keeps(self._admin)
         if any(seconds is not None or source in keeps for source, seconds in own.items()):
             now_s = yield from kept_events.now_s(self._admin)
@@ -68,13 +72,14 @@ class Keeper:
                     yield from kept_events.set_keep(self._admin, source, changed)
                     keeps[source] = changed
         self.keeps = keeps
-        self.kept_sources = frozenset(source for source, one in keeps.items() if one.on)
+        self.kept_sources = frozenset(source for source, keep in keeps.items() if keep.on)
 
     def _measure_silence(self, source: str, stored: Keep | None, now_s: float) -> float:
-        """Returns the seconds for which this registration has seen no new declaration.
+        """Returns the seconds for which this relay has seen no renewal of a source's ``outbox_keep`` declaration.
 
-        No relay can declare while the database is away. So the declaration's age proves nothing, and a long gap between
-        two looks counts only as a short one."""
+        No relay can renew it while the database is unavailable. So the declaration's age proves nothing, and a long gap between
+        two checks counts only as a short one.
+        """
         if stored is None:
             return 0.0
         last = self._silences.get(source)
@@ -85,7 +90,8 @@ class Keeper:
         return seconds
 
     def add(self, confirmed: Sequence[Row]) -> None:
-        """Takes rows in the order of their publication. Those without a type are copies, of dead letters or of kept events."""
+        """Collects confirmed rows, given in the order of their publication, and starts storing them once a page is full. Skips
+        manifests and rows without a type, which are copies of dead letters or of kept events."""
         if not self.kept_sources or not confirmed:
             return
         topics = {(row[SOURCE], row[TOPIC]) for row in confirmed}
@@ -102,12 +108,13 @@ class Keeper:
             self.send()
 
     def flush(self) -> None:
-        """Returns when all that was gathered is stored. Raises FencedOff."""
+        """Stores all collected rows, and waits until that is done. Raises FencedOff."""
         self.send()
         self._wait_for_insert()
 
     def send(self) -> None:
-        """Begins to store what was gathered. The database does that while the relay publishes the next page."""
+        """Starts storing the collected rows without waiting, so that the database works while the relay publishes the next
+        page."""
         if not self._rows:
             return
         gathered, self._rows = self._rows, {}
@@ -115,7 +122,7 @@ class Keeper:
         pages: list[NewPage] = []
         for (source, topic), rows in gathered.items():
             for page in _pack_pages(source, topic, rows):
-                if len(pages) == _PAGES_MAX or sum([len(one.events) for one in pages]) >= _PAGE_BYTES:
+                if len(pages) == _PAGES_MAX or sum([len(pending.events) for pending in pages]) >= _PAGE_BYTES:
                     self._send_pages(pages)
                     pages = []
                 pages.append(page)
@@ -130,7 +137,8 @@ class Keeper:
         self._pending_insert = self._begin(kept_events.keep(self._admin, self._held, self._me, pages))
 
     def _wait_for_insert(self) -> None:
-        """After a failed insert every call raises: its rows are gone from here, whichever caller has met the error first."""
+        """Waits for the pending insert. After a failed insert, every later call raises the same error: the rows are no longer
+        in memory, so no caller may assume that they were stored."""
         if self._failure is not None:
             raise self._failure
         insert, self._pending_insert = self._pending_insert, None
@@ -143,10 +151,11 @@ class Keeper:
 
 
 def _revise_keep(stored: Keep | None, seconds: float | None, now_s: float, silent_s: float, *, starts: bool) -> Keep | None:
-    """Returns what must be stored instead of ``stored``, or None."""
+    """Returns the updated ``outbox_keep`` declaration to store for a source, or None if ``stored`` needs no change."""
     if stored is None:
         return None if seconds is None else Keep(seconds, True, 0.0, now_s)
-    if stored.seconds == math.inf:  # the row stays damaged, and so in sight, until an operator mends it
+    # The row is damaged. Leave it unchanged, so that it is reported until an operator fixes it.
+    if stored.seconds == math.inf:
         return None
     if seconds is None:
         return stored._replace(on=False, declared_at=now_s) if stored.on and silent_s > OFF_S else None
@@ -160,13 +169,13 @@ def _revise_keep(stored: Keep | None, seconds: float | None, now_s: float, silen
 def _pack_pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:
     """Packs rows into pages that each fit into a manifest."""
     for begin in range(0, len(rows), manifests.IDS_MAX):
-        some = rows[begin : begin + manifests.IDS_MAX]
-        by_type: dict[str, list[str]] = {type_: [] for type_ in dict.fromkeys([row[TYPE] for row in some])}
-        for row in some:
+        batch = rows[begin : begin + manifests.IDS_MAX]
+        by_type: dict[str, list[str]] = {type_: [] for type_ in dict.fromkeys([row[TYPE] for row in batch])}
+        for row in batch:
             by_type[row[TYPE]].append(row[ID].decode(errors="replace"))
-        page = NewPage(source, topic, len(some), _json(by_type), _pack(some))
-        if len(some) > 1 and (len(page.ids) > manifests.BYTES_MAX or len(page.events) > _PAGE_BYTES):
-            yield from _pack_pages(source, topic, some[: len(some) // 2])
-            yield from _pack_pages(source, topic, some[len(some) // 2 :])
+        page = NewPage(source, topic, len(batch), _json(by_type), _pack(batch))
+        if len(batch) > 1 and (len(page.ids) > manifests.BYTES_MAX or len(page.events) > _PAGE_BYTES):
+            yield from _pack_pages(source, topic, batch[: len(batch) // 2])
+            yield from _pack_pages(source, topic, batch[len(batch) // 2 :])
         else:
             yield page

@@ -1,5 +1,5 @@
-"""Completes the header of a resent event, as it is sent, with the events of its key that were published after the operator's
-command had looked. Only the relay that has the key's lane knows them all."""
+"""Completes the header of a resent event as it is sent, by adding the events of its key that were published after the
+operator's command made its selection. Only the relay that owns the key's lane knows all of them."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from bothends.stores.steps import Steps
 __all__ = ["LaterEvents"]
 
 EVENTS_MAX = 250_000
-"""Most events that are remembered for one resend. After more, all its keys count as overtaken."""
+"""The maximum number of later events that are remembered for one resend. Beyond that, all its keys count as overtaken."""
 _RESENDS_MAX = 16
 _PER_KEY = 25
-"""More ids than this never fit into what a relay may add."""
+"""The maximum number of later ids per key. More never fit into the part of the header that a relay may add."""
 
 
 class _LaterIds:
-    """The ids that one source has published to one topic behind a kept page, by key."""
+    """The ids of the events that one source has published to one topic after a given kept page, by key."""
 
     def __init__(self, after: int) -> None:
         self.after = after
@@ -35,7 +35,8 @@ class _LaterIds:
 
 
 class LaterEvents:
-    """Finds a copy's *later events*: those of its key that were published behind the page ``after`` of its header."""
+    """Adds to the header of each resent copy the ids of its *later events*: those with the same key that were published after
+    the kept page ``after``. A consumer uses them to check whether the copy would run out of order."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
@@ -43,18 +44,19 @@ class LaterEvents:
         self._used = False
 
     def forget(self) -> None:
-        """Must be called when lanes were gained: their former relay's pages may have appeared out of order."""
+        """Clears the cached ids of later events. Must be called when the relay gains lanes, since the pages of their former
+        relay may have become visible out of order."""
         self._later_ids.clear()
 
     def forget_if_unused(self) -> None:
-        """Frees the memory if no event was resent since the last call."""
+        """Clears the cached ids of later events if no event was resent since the last call."""
         if not self._used:
             self.forget()
         self._used = False
 
     def complete_headers(self, rows: Sequence[Row], in_flight: Iterable[Row], kept_sources: Container[str]) -> Steps[list[Row]]:
-        """Returns ``rows`` with complete headers. All that the broker has confirmed of the ``kept_sources`` must be
-        kept, or be ``in_flight``."""
+        """Returns ``rows`` with the ids of later events added to the header of each resent copy. Every event of the
+        ``kept_sources`` that the broker has confirmed must already be kept, or be among ``in_flight``."""
         unkept: dict[tuple[str, str, bytes], list[bytes]] = {}
         for row in chain(in_flight, rows):
             if row[TYPE]:
@@ -68,11 +70,13 @@ class LaterEvents:
                 continue
             start = (row[SOURCE], row[TOPIC], header.after)
             if len(row) > STATE and row[STATE] == "retrying":
-                # It may have been dead for long: other copies have outdated its probes, and later pages may be purged.
+                # A copy that is being retried may have been dead for a long time. Other copies may have outdated its probes,
+                # and later pages may have been purged.
                 oldest = yield from kept_events.oldest(self._texts, row[SOURCE])
                 if header.probes or oldest is None or oldest > header.sent:
                     header = replace(header, overtaken=True)
-            elif row[SEQ] < 0:  # put first and never refused: its key has waited for it
+            elif row[SEQ] < 0:
+                # This copy was put ahead of the outbox and never refused, so the later events of its key have waited for it.
                 done[index] = _replace_header(row, replace(header, after=None), headers)
                 continue
             if start not in read:

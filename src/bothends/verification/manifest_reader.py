@@ -26,20 +26,21 @@ from bothends.worker.worker import Worker
 __all__ = ["PENDING_MAX", "ManifestReader"]
 
 PENDING_MAX = 5_000
-"""Manifests that wait for a consumer in its database. Further ones wait at the broker."""
+"""The maximum number of manifests that wait in a consumer's database. Further ones wait at the broker."""
 _POLL_MAX = 20
 _EVENTS_TOGETHER_MAX = 200
-"""Events in the fetched manifests up to which these wait to be stored together with those of other consumers."""
+"""If the fetched manifests list at most this many events, they wait to be stored together with those of other consumers."""
 _SLOW_S = 5.0
 _REFUSED_S = 86_400.0
-"""Seconds for which a record that is no manifest is a warning."""
+"""Seconds for which the warning about a record that is not a manifest is shown."""
 _UNFIT = ("22", "54000")
-"""SQLSTATEs for a value that cannot be stored. In an encoding other than UTF8, a name takes more room."""
+"""SQLSTATEs for a value that cannot be stored. In an encoding other than UTF8, a name needs more bytes."""
 _log = logs.get("worker")
 
 
 class ManifestReader:
-    """Only the verifier's thread may use this. With ``create`` the verifier makes its queues."""
+    """Receives and stores the manifests of one consumer's topics, and compares them with its inbox. Only the verifier's thread
+    may use it. With ``create``, the verifier creates the queues for the manifests."""
 
     def __init__(self, worker: Worker, *, create: bool) -> None:
         self._worker = worker
@@ -50,21 +51,21 @@ class ManifestReader:
         self.listed_by = {
             manifests.topic_for(topic): topic for topic in self._consumer.topics if manifests.has_manifests(topic)
         }
-        """The consumer's topics, by those of their manifests."""
+        """Maps each manifest topic to the consumer's topic whose events it lists."""
         self.consumer_id = 0
         self.group = ""
         self.look_at = self.wait_s = 0.0
         self.has_looked = False
         self.found: set[str] = set()
-        """The topics of manifests for which it had a queue at the last look."""
+        """The manifest topics for which the consumer had a queue at the last check."""
         self.serves = False
         self.topics: list[str] = []
-        """Those of manifests to which it has subscribed."""
+        """The manifest topics to which this reader has subscribed."""
         self.has_open = False
-        """Whether manifests may wait in the database."""
+        """Whether the database may hold manifests that still need to be compared."""
         self.is_full = self.is_checked = False
         self.fetched: list[Record] = []
-        """Neither stored nor acknowledged."""
+        """Records that were fetched, but are not yet stored or acknowledged."""
         self._subscription: Subscription | None = None
         self._assigned: set[Partition] = set()
         self._comparison: InboxComparison  # set in ``begin``
@@ -78,7 +79,8 @@ class ManifestReader:
         self.look_at = (now or time.monotonic()) + wait_s
 
     def is_registered(self) -> bool:
-        """Returns whether the worker has joined its group, and learns from its start."""
+        """Returns whether the worker has registered its consumer. On the first success, copies the consumer's id and group from
+        the registration."""
         if not self.group and (registration := self._worker.active_registration) is not None:
             self.consumer_id = registration.row.id
             self.group = registration.row.group
@@ -93,7 +95,8 @@ class ManifestReader:
         return [self.listed_by[topic] for topic in self.topics]
 
     def begin(self, broker: Broker, topics: list[str], *, young_s: float, reported_s: float, quiet_s: float) -> None:
-        """Subscribes to these topics in place of the last ones. Without any, it serves until no manifest is open."""
+        """Subscribes to these manifest topics in place of the previous ones, and starts comparing. Without topics, the reader
+        stays active until all stored manifests are settled."""
         self.close()
         self.serves = self.has_open = True
         self._young_since = time.monotonic() - young_s
@@ -104,7 +107,8 @@ class ManifestReader:
             progress = LogProgress(broker, self.group, listed, reported_s)
         else:
             progress = QueueProgress(queues, self.group, listed, self._keeps_up, quiet_s)
-        # On queues only a comparison tells that events still come, so no manifest with events may pass it by.
+        # On queues, only a comparison shows that events are still arriving. So no manifest with events may take the shortcut
+        # that skips it.
         self._events_together_max = _EVENTS_TOGETHER_MAX if progress.has_positions else 0
         self._comparison = InboxComparison(self._consumer, self.consumer_id, self.name, self._store, progress)
         if topics:
@@ -120,10 +124,11 @@ class ManifestReader:
 
     def _on_revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
         self._assigned.difference_update(partitions)
-        self.fetched = [one for one in self.fetched if Partition(*one.origin[:2]) in self._assigned]
+        self.fetched = [record for record in self.fetched if Partition(*record.origin[:2]) in self._assigned]
 
     def close(self) -> None:
-        """What it has fetched is delivered again. Never raises."""
+        """Closes the subscription, and deactivates the reader. The broker delivers unacknowledged manifests again. Never
+        raises."""
         subscription, self._subscription = self._subscription, None
         try:
             if subscription is not None:
@@ -137,7 +142,8 @@ class ManifestReader:
         self._assigned = set()
 
     def note_failure(self, error: Exception) -> None:
-        """Closes it. Warns only once manifests are known to exist: other applications need no right to ask for them."""
+        """Logs an error and closes the reader. Warns only if manifests are known to exist, since applications without them need
+        no permission to ask for them."""
         if self.serves and is_refusal(error):
             server = self._worker.broker if isinstance(error, PublishError) else self._store
             outages.lost(server.url, f"{self.name} manifests", error, refused=True)
@@ -160,7 +166,8 @@ class ManifestReader:
         return self.has_open and time.monotonic() >= self._round_at and (self.is_assigned or not self.topics)
 
     def compare(self, connection: Connection, round_s: float) -> None:
-        """Makes one round. The last one finds nothing open, which resets the comparison's pace."""
+        """Runs one round of comparing manifests with the inbox. A last round runs after all manifests are settled, which resets
+        the comparison's back-off."""
         self._connection, now, admin = connection, time.monotonic(), self._store.admin
         self.has_open = run(received_manifests.has_open(admin, self.consumer_id), connection)
         self._round_at = now if self._comparison.compare_round(connection, now) else time.monotonic() + round_s
@@ -169,8 +176,9 @@ class ManifestReader:
             self.close()
 
     def _keeps_up(self, complete: bool) -> bool:
-        """Another worker's slow handler keeps back messages that this one never sees. With bands of priority, new events
-        that are there say nothing of older ones."""
+        """Returns whether the consumer keeps up with its queues: this worker was idle since the last call or the newest
+        manifest is ``complete``, and there is no outage or slow run. A slow handler in another worker holds back messages that
+        this one never sees. With priority topics ``complete`` is ignored, since new events can arrive before older ones."""
         complete = complete and not self._consumer.reads_bands
         before, self._idle_count = self._idle_count, self._worker.idle_loop_count
         if (before == self._idle_count and not complete) or outages.lasting([self.name, self.group], 0.0):
@@ -183,32 +191,38 @@ class ManifestReader:
     def poll(self, timeout_s: float) -> None:
         subscription = self._subscription
         assert subscription is not None
-        (subscription.pause if self.is_full else subscription.resume)(list(self._assigned))
+        if self.is_full:
+            subscription.pause(list(self._assigned))
+        else:
+            subscription.resume(list(self._assigned))
         try:
             records = subscription.poll(_POLL_MAX, timeout_s)
         except PositionLost as lost:  # the next manifest's number shows which are gone
-            self.fetched = [one for one in self.fetched if one.origin[:2] != (lost.topic, lost.partition)]
+            self.fetched = [record for record in self.fetched if record.origin[:2] != (lost.topic, lost.partition)]
             subscription.rewind(RecordPosition(lost.topic, lost.partition, lost.low))
         else:
             self.fetched += records
 
     def small_manifests(self) -> list[tuple[Manifest, list[Page]]] | None:
-        """Returns the fetched manifests, if they are few, list few events, and none was sent again."""
+        """Returns the fetched manifests, decoded, if they are few, list few events, and none was resent. Otherwise returns
+        None."""
         try:
-            found = [self._decode_manifest(record) for record in self.fetched]
+            decoded = [self._decode_manifest(record) for record in self.fetched]
         except ValueError:
             return None
-        is_small = len(found) < _POLL_MAX and sum(manifests.count_of(pages) for _, pages in found) <= self._events_together_max
-        return found if is_small and not any(manifest.again for manifest, _ in found) else None
+        is_small = (
+            len(decoded) < _POLL_MAX and sum(manifests.count_of(pages) for _, pages in decoded) <= self._events_together_max
+        )
+        return decoded if is_small and not any(manifest.again for manifest, _ in decoded) else None
 
     def complete_manifests(self, connection: Connection) -> list[Manifest] | None:
-        """Returns the fetched manifests, if they are small and all their events have arrived. Then nothing is left to compare,
-        and they can be stored like manifests without events."""
-        if (found := self.small_manifests()) is None:
+        """Returns the fetched manifests if they are small and all their events are in the inbox, and otherwise None. Such
+        manifests leave nothing to compare, so they can be stored like manifests without events."""
+        if (small := self.small_manifests()) is None:
             return None
         try:
-            for manifest, pages in found:
-                ids = [id for _, by_type in pages for some in by_type.values() for id in some]
+            for manifest, pages in small:
+                ids = [id for _, by_type in pages for type_ids in by_type.values() for id in type_ids]
                 lookup = received_manifests.absent(self._store.admin, self.consumer_id, manifest.source, ids)
                 if ids and len(run(lookup, connection)) > 0:
                     return None
@@ -216,11 +230,11 @@ class ManifestReader:
             if not (sqlstate_of(error) or "").startswith(_UNFIT):
                 raise
             return None  # ``receive`` skips the record, and warns
-        return [manifest for manifest, _ in found]
+        return [manifest for manifest, _ in small]
 
     def receive(self, connection: Connection) -> None:
-        found = self.small_manifests()
-        self.has_open = self.has_open or found is None or any(pages for _, pages in found)
+        small = self.small_manifests()
+        self.has_open = self.has_open or small is None or any(pages for _, pages in small)
         self._store_records(connection, self.fetched)
         self.acknowledge()
 
@@ -230,7 +244,8 @@ class ManifestReader:
         self._subscription.ack([record.origin for record in records])
 
     def _store_records(self, connection: Connection, records: Sequence[Record]) -> None:
-        """Stores the manifests among the records. One whose values the database refuses is skipped like any other record."""
+        """Stores the manifests among the records. A manifest whose values the database refuses is skipped with a warning, like
+        a record that is not a manifest."""
         try:
             in_transaction(connection, partial(self._store_manifests, records))
         except Exception as error:

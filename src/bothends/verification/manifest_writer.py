@@ -1,4 +1,5 @@
-"""Lists kept events in manifests, and adds these to the outbox. Only the relay that has lane 0 does, so numbers have no gaps.
+"""Lists kept events in manifests, and adds the manifests to the outbox. Only the relay that owns lane 0 does this, so manifest
+numbers have no gaps.
 
 Numbering a manifest and adding it are two statements. After a crash in between it is added again, and consumers drop the copy.
 """
@@ -22,9 +23,9 @@ __all__ = ["EVERY_S", "ManifestWriter", "epoch_of"]
 
 EVERY_S = 5.0
 _PAGES_MAX, _MANIFESTS_MAX = 2_000, 25
-"""Of one call of ``write_due``, which must leave time to renew the lease."""
+"""The limits for one call of ``write_due``, which must leave the relay time to renew its lease."""
 _PAGE_BYTES = 24
-"""What a page adds to a manifest besides its ids."""
+"""The bytes that a page adds to a manifest, besides its ids."""
 
 
 def epoch_of(store: Store) -> Steps[str]:
@@ -34,7 +35,8 @@ def epoch_of(store: Store) -> Steps[str]:
 
 
 class ManifestWriter:
-    """A *manifest* lists the ids that one source has published to one topic. A *heartbeat* is a manifest without any."""
+    """Periodically adds manifests to the outbox. A *manifest* lists the ids of the events that one source has published to one
+    topic. A *heartbeat* is a manifest without ids."""
 
     def __init__(self, store: Store, pipeline: Pipeline, keeper: Keeper, later_events: LaterEvents) -> None:
         self._store = store
@@ -46,7 +48,8 @@ class ManifestWriter:
         self._next_at = 0.0
 
     def write_due(self, now: float) -> bool:
-        """Writes what is due at ``now``, in monotonic seconds. Returns whether it has added a manifest."""
+        """Writes the manifests and heartbeats that are due at ``now``, in monotonic seconds. Returns whether it has added
+        any."""
         if now < self._next_at:
             return False
         self._next_at = now + EVERY_S
@@ -56,7 +59,7 @@ class ManifestWriter:
             return False
         self._keeper.flush()
         now_s = self._run(kept_events.now_s(self._admin))
-        known = {(one.source, one.topic): one for one in self._run(kept_events.topics(self._admin))}
+        known = {(topic.source, topic.topic): topic for topic in self._run(kept_events.topics(self._admin))}
         unlisted = self._run(kept_events.unlisted(self._admin, _PAGES_MAX))
         if len(unlisted) < _PAGES_MAX and self._add_heartbeats(known, unlisted, now_s):
             unlisted = self._run(kept_events.unlisted(self._admin, _PAGES_MAX))
@@ -71,12 +74,13 @@ class ManifestWriter:
         return bool(due)
 
     def _add_heartbeats(self, known: dict[tuple[str, str], KeptTopic], unlisted: Sequence[Head], now_s: float) -> bool:
-        """Gives each quiet topic an empty page. A time in the future was written before the clock was set back."""
+        """Stores an empty page for each topic that is due for a heartbeat, and returns whether there was one. A topic whose
+        last manifest is dated in the future is due too, since the clock was set back."""
         busy = {(head.source, head.topic) for head in unlisted}
         quiet = [
             NewPage(*source_topic, 0, b"{}", b"")
-            for source_topic, one in known.items()
-            if source_topic not in busy and not one.ended and not 0 <= now_s - one.listed_at < manifests.HEARTBEAT_S
+            for source_topic, topic in known.items()
+            if source_topic not in busy and not topic.ended and not 0 <= now_s - topic.listed_at < manifests.HEARTBEAT_S
         ]
         if quiet:
             self._keeper.store(quiet[: 4 * _MANIFESTS_MAX])
@@ -85,7 +89,7 @@ class ManifestWriter:
     def _number_manifests(self, topic: KeptTopic | None, pages: Sequence[Sequence[Head]], now_s: float) -> KeptTopic:
         head = pages[0][0]
         topic = topic or KeptTopic(head.source, head.topic, uuid.uuid4().hex[:16], head.at, 0, 0, now_s, now_s, ended=False)
-        busy_at = now_s if any(page.count for some in pages for page in some) else topic.busy_at
+        busy_at = now_s if any(page.count for manifest_pages in pages for page in manifest_pages) else topic.busy_at
         keep = self._keeper.keeps.get(topic.source)
         ended = keep is None or not keep.on or now_s - busy_at > keep.seconds
         topic = topic._replace(listed=topic.listed + len(pages), listed_at=now_s, busy_at=busy_at, ended=ended)
@@ -98,25 +102,27 @@ class ManifestWriter:
         last = min(topic.listed, topic.added + _MANIFESTS_MAX)
         epoch = self._run(epoch_of(self._store))
         for row in self._run(kept_events.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
-            self._run(self._store.outbox.add([row]))  # several would travel as text, which takes twice as long
+            # Add the rows one by one: several would be sent as text, which takes twice as long.
+            self._run(self._store.outbox.add([row]))
         self._run(kept_events.note_added(self._admin, topic, last))
 
 
 def _group_into_manifests(unlisted: Sequence[Head]) -> tuple[dict[tuple[str, str], list[list[Head]]], bool]:
-    """Returns the pages of each topic's next manifests, and whether these have all of ``unlisted``."""
-    found: dict[tuple[str, str], list[list[Head]]] = {}
-    room: dict[tuple[str, str], tuple[int, int]] = {}
+    """Groups the ``unlisted`` pages into manifests, by source and topic. Also returns whether all pages fitted within
+    ``_MANIFESTS_MAX`` manifests."""
+    by_topic: dict[tuple[str, str], list[list[Head]]] = {}
+    capacity: dict[tuple[str, str], tuple[int, int]] = {}
     begun = 0
     for head in unlisted:
         source_topic = (head.source, head.topic)
         size = head.ids_size + _PAGE_BYTES
-        ids_left, bytes_left = room.get(source_topic, (-1, -1))
+        ids_left, bytes_left = capacity.get(source_topic, (-1, -1))
         if head.count > ids_left or size > bytes_left:
             if (begun := begun + 1) > _MANIFESTS_MAX:
-                return found, False
-            found.setdefault(source_topic, []).append([])
+                return by_topic, False
+            by_topic.setdefault(source_topic, []).append([])
             ids_left = manifests.IDS_MAX
             bytes_left = manifests.BYTES_MAX
-        found[source_topic][-1].append(head)
-        room[source_topic] = ids_left - head.count, bytes_left - size
-    return found, True
+        by_topic[source_topic][-1].append(head)
+        capacity[source_topic] = ids_left - head.count, bytes_left - size
+    return by_topic, True

@@ -1,4 +1,5 @@
-"""Joins a relay's work: keeps confirmed events, writes their manifests, and completes the headers of resent ones."""
+"""Hooks verification into a relay: keeps confirmed events, writes their manifests, and completes the headers of resent
+events."""
 
 from __future__ import annotations
 
@@ -46,12 +47,14 @@ class VerificationHooks(RelayHooks):
         self._keeper.flush()
 
     def on_lanes_gained(self) -> None:
-        """Their former relay may have begun to keep a source a moment ago. Later events of its keys must be kept too."""
+        """Reloads which sources keep their events, and clears the cached ids of later events. The lanes' former relay may have
+        just begun to keep a source, and later events of its keys must be kept too."""
         self._declare_keeps()
         self._later_events.forget()
 
     def on_broker_away(self, now: float) -> None:
-        """Without a declaration, a relay without ``outbox_keep`` would take this one for ended, and turn keeping off."""
+        """Keeps renewing the ``outbox_keep`` declaration while the broker is unavailable. Otherwise a relay without
+        ``outbox_keep`` would assume that this relay has ended, and turn keeping off."""
         if now >= self._next_declaration_at:
             self._next_declaration_at = now + EVERY_S
             self._declare_keeps()

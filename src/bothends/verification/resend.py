@@ -37,12 +37,12 @@ _NAMES_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class ResendOptions:
-    """How copies are sent, and for whom. Raises ConfigError for a value out of range."""
+    """How resent events are sent, and to which consumers. Raises ConfigError for a value out of range."""
 
     to: Sequence[str] | None
     """The consumers that the copies are for. None: all."""
     rate: float = RATE
-    """Most events per second."""
+    """The maximum number of events per second."""
     first: bool = False
     """Whether the copies go ahead of the events that wait in the outbox. No relay may run meanwhile."""
 
@@ -67,8 +67,9 @@ def resend(
     actor: Actor,
     sent: Callable[[int], object] = lambda _: None,
 ) -> None:
-    """Adds the copies, and tells ``sent`` each number of events. After an interruption it may be run again, since inboxes drop
-    what they have. Raises Refused while another resend runs, and with ``first`` while a relay does."""
+    """Adds copies of the selected events to the outbox, and calls ``sent`` with the number of events in each chunk. After an
+    interruption it may be run again, since inboxes drop duplicates. Raises OperatorCommandRefused while another resend runs,
+    and with ``options.first`` while a relay runs."""
     admin = store.admin
     ask = partial(run, executor=connection)
     name = uuid.uuid4().hex[:16]
@@ -86,12 +87,12 @@ def resend(
         began = time.monotonic()
         count = 0
         rows = chain(make_copies(store, ask, selection, common), make_manifest_copies(store, ask, selection))
-        for some in _split_into_chunks(rows, _ROWS_MAX if options.first else min(_ROWS_MAX, math.ceil(options.rate / 10))):
+        for chunk in _split_into_chunks(rows, _ROWS_MAX if options.first else min(_ROWS_MAX, math.ceil(options.rate / 10))):
             if not options.first:
                 time.sleep(max(0.0, began + count / options.rate - time.monotonic()))
-            in_transaction(connection, partial(_add_copies, store, name, me, some, by_message=selection.criteria.by_message))
-            count += len(some)
-            sent(sum(map(is_event, some)))
+            in_transaction(connection, partial(_add_copies, store, name, me, chunk, by_message=selection.criteria.by_message))
+            count += len(chunk)
+            sent(sum(map(is_event, chunk)))
     finally:
         if me is not None:
             ask(store.relay.leases.leave(me))
@@ -99,7 +100,8 @@ def resend(
 
 
 def _take_lease(store: Store, name: str) -> Steps[None]:
-    """Two resends at once could let one's later event of a key overtake the other's earlier one, after its probes."""
+    """Takes or renews the resend lease, or raises OperatorCommandRefused. If two resends ran at once, a later event of a key
+    from one could overtake an earlier event from the other, after that event's probes had passed."""
     if not (yield from try_lease(store.admin, name)):
         raise Refused("another resend of this outbox is running; wait until it has ended")
 
@@ -139,21 +141,21 @@ def _add_copies(store: Store, name: str, me: int | None, rows: Sequence[OutboxRo
 
 
 def _split_into_chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:
-    some: list[OutboxRow] = []
+    chunk: list[OutboxRow] = []
     size = 0
     for row in rows:
-        some.append(row)
+        chunk.append(row)
         size += len(row.body or b"")
-        if len(some) >= most or size >= _BYTES_MAX:
-            yield some
-            some = []
+        if len(chunk) >= most or size >= _BYTES_MAX:
+            yield chunk
+            chunk = []
             size = 0
-    if some:
-        yield some
+    if chunk:
+        yield chunk
 
 
 def _describe_for_audit(selection: ResendSelection, options: ResendOptions) -> dict[str, Any]:
-    """Has no keys, which may be personal data."""
+    """Returns the details of a resend for its audit row. Keys are only counted, since they may be personal data."""
     criteria = selection.criteria
     return {
         "events": sum(selection.plan.counts().values()),

@@ -40,7 +40,8 @@ class ResendRequest(NamedTuple):
 
 
 def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
-    """Returns ``ResendOptions.to``. Raises ConfigError unless exactly one of the two is given."""
+    """Returns the consumers that a resend is for, or None for all, as ``ResendOptions.to``. Raises ConfigError unless exactly
+    one of ``names`` and ``everyone`` is given."""
     if bool(names) == everyone:
         raise ConfigError("a resend is either for named consumers or for all; give --for CONSUMER, or --all-consumers")
     return [part.strip() for name in names for part in name.split(",")] or None
@@ -49,16 +50,16 @@ def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
 def find(
     console: Console, request: ResendRequest, searched: Callable[[int], object] = lambda _: None
 ) -> list[tuple[Database, ResendSelection]]:
-    """Returns what each service has of the wanted events. The caller must close each. Raises ConfigError for a wrong value, and
-    NotThere if nothing matches."""
-    found: list[tuple[Database, ResendSelection]] = []
+    """Returns each database's selection of the kept events that match a resend request. The caller must close each selection.
+    Raises ConfigError for an invalid value, and OperatorTargetNotFound if nothing matches."""
+    selections: list[tuple[Database, ResendSelection]] = []
     try:
         for database, criteria in list(_parse_criteria(console, request)):
-            found.append(
+            selections.append(
                 (database, select_events(database.store, partial(run, executor=database.connection), criteria, searched))
             )
-        if not (some := [one for one in found if one[1].plan.counts() or any(one[1].manifests.values())]):
-            oldest = min((selection.oldest for _, selection in found if selection.oldest is not None), default=None)
+        if not (matching := [pair for pair in selections if pair[1].plan.counts() or any(pair[1].manifests.values())]):
+            oldest = min((selection.oldest for _, selection in selections if selection.oldest is not None), default=None)
             raise NotThere(
                 "no kept event matches; "
                 + (
@@ -69,17 +70,17 @@ def find(
                 )
             )
     except BaseException:
-        for _, selection in found:
+        for _, selection in selections:
             selection.close()
         raise
-    for one in found:
-        if one not in some:
-            one[1].close()
-    return some
+    for pair in selections:
+        if pair not in matching:
+            pair[1].close()
+    return matching
 
 
 def _parse_criteria(console: Console, request: ResendRequest) -> Iterator[tuple[Database, ResendCriteria]]:
-    services = [one for one in console.app.chosen(request.service) if request.source in (None, one.source)]
+    services = [service for service in console.app.chosen(request.service) if request.source in (None, service.source)]
     if not services:
         raise ConfigError(
             f"{console.app.name} has no service with the source {request.source!r}; run this command in the "
@@ -90,13 +91,13 @@ def _parse_criteria(console: Console, request: ResendRequest) -> Iterator[tuple[
     for id in request.ids:
         if id.encode(errors="replace").decode() != id:
             raise ConfigError(f"the id {id[:100]!a} is no UTF-8; copy it from `bothends missing list`")
-    places = list(dict.fromkeys((console.database(one), one.source) for one in services))
+    places = list(dict.fromkeys((console.database(service), service.source) for service in services))
     places = [
         (database, source) for database, source in places if source in database.ask(kept_events.keeps(database.store.admin))
     ]
     if not places:
         raise ConfigError(
-            f"{', '.join(one.name for one in services)} has kept no published events; give the Service "
+            f"{', '.join(service.name for service in services)} has kept no published events; give the Service "
             "outbox_keep=timedelta(days=7), and start its relay"
         )
     if request.manifests is not None and (request.topic is None or len(places) > 1):
@@ -105,7 +106,9 @@ def _parse_criteria(console: Console, request: ResendRequest) -> Iterator[tuple[
         )
     for database, source in places:
         now_s = database.ask(kept_events.now_s(database.store.admin))
-        by_message = any(need_source(console.app.settings[one.name]) == "message" for one in services if one.source == source)
+        by_message = any(
+            need_source(console.app.settings[service.name]) == "message" for service in services if service.source == source
+        )
         yield (
             database,
             ResendCriteria(
@@ -146,29 +149,30 @@ def _parse_manifest_numbers(text: str | None) -> list[tuple[int, int]]:
         ) from None
 
 
-def report(console: Console, found: Sequence[ResendSelection], options: ResendOptions) -> dict[str, Any]:
-    """Returns the numbers of events and manifests by topic, what was asked for and is not kept, and ``notes`` on the risks."""
+def report(console: Console, selections: Sequence[ResendSelection], options: ResendOptions) -> dict[str, Any]:
+    """Summarises a planned resend: the numbers of events and manifests by topic, what was requested but is not kept, and
+    ``notes`` on the risks."""
     topics = [
         {
-            "source": one.criteria.source,
+            "source": selection.criteria.source,
             "topic": topic,
             "events": counts.get(topic, 0),
-            "manifests": sum(last - first + 1 for first, last in one.manifests.get(topic, ())),
+            "manifests": sum(last - first + 1 for first, last in selection.manifests.get(topic, ())),
         }
-        for one in found
-        for counts in [one.plan.counts()]
-        for topic in sorted(counts.keys() | one.manifests.keys())
+        for selection in selections
+        for counts in [selection.plan.counts()]
+        for topic in sorted(counts.keys() | selection.manifests.keys())
     ]
-    topics = [one for one in topics if one["events"] or one["manifests"]]
+    topics = [entry for entry in topics if entry["events"] or entry["manifests"]]
     notes = [
-        f"{one.criteria.source} has kept nothing from before {rfc3339(one.oldest)}"
-        for one in found
-        if one.oldest is not None and one.criteria.since is not None and one.criteria.since < one.oldest
+        f"{selection.criteria.source} has kept nothing from before {rfc3339(selection.oldest)}"
+        for selection in selections
+        if selection.oldest is not None and selection.criteria.since is not None and selection.criteria.since < selection.oldest
     ]
     notes += [
-        f"{one.criteria.source} has at times kept no events, so those from before count as late"
-        for one in found
-        if one.oldest is not None and max(one.oldest, one.criteria.since or 0.0) < one.whole_since
+        f"{selection.criteria.source} has at times kept no events, so those from before count as late"
+        for selection in selections
+        if selection.oldest is not None and max(selection.oldest, selection.criteria.since or 0.0) < selection.whole_since
     ]
     names = {name for consumer in console.app.declared() for name in (consumer.name, *console.names(consumer))}
     notes += [
@@ -178,13 +182,13 @@ def report(console: Console, found: Sequence[ResendSelection], options: ResendOp
     ]
     for consumer in console.app.declared():
         addressed = options.to is None or not {consumer.name, *console.names(consumer)}.isdisjoint(options.to)
-        reads = any(one["topic"] in consumer.topics for one in topics)
+        reads = any(entry["topic"] in consumer.topics for entry in topics)
         if addressed and reads and not consumer.built_in and (why := cannot_verify(consumer)):
             notes.append(f"{console.app.full_name(consumer)} makes a dead letter of each copy that it cannot recognise: {why}")
     notes.append("other programs, inbox.add and workers of older releases see ordinary copies, whichever consumer they are for")
-    not_kept = [one for one in found[0].not_kept if all(one in other.not_kept for other in found)]
+    not_kept = [item for item in selections[0].not_kept if all(item in other.not_kept for other in selections)]
     return {
-        "events": sum(int(str(one["events"])) for one in topics),
+        "events": sum(int(str(entry["events"])) for entry in topics),
         "topics": topics,
         "for": options.to,
         "not_kept": not_kept,

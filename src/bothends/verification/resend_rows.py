@@ -1,5 +1,5 @@
-"""Makes the outbox rows that send chosen events again. Each has the record of its first publication, and ``bothends-resent``
-with what a consumer needs to decide whether it may run (ADR 56)."""
+"""Builds the outbox rows that resend the selected events. Each row has the record as it was first published, plus the header
+``bothends-resent``, with which a consumer decides whether the copy may run (ADR 56)."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ from bothends.verification.resend_selection import ResendSelection
 __all__ = ["make_copies", "is_event", "make_manifest_copies"]
 
 OTHERS_MAX = 100_000
-"""Most later events of one key that probes ask for, besides the chosen ones."""
+"""The maximum number of a key's later events, besides the selected ones, that probes ask a consumer about."""
 _MANIFESTS = 25
 
 
 def make_copies(store: Store, run: Run, selection: ResendSelection, common: Resent) -> Iterator[OutboxRow]:
-    """Yields the copies in the order of their first publication. A key with many later events gets its probes first.
-    ``common`` has what all headers share."""
+    """Yields the outbox rows that resend the selected events, in the order of their first publication. If a key has too many
+    later events for one header, probe messages that list them come first. ``common`` has the values that all headers share."""
     plan = selection.plan
     probes: dict[tuple[str, bytes], int | None] = {}
     """The number of probes of each key that needed some; None if it has too many later events."""
-    for page, events in groupby(plan.chosen(), key=lambda one: one[1].page):
+    for page, events in groupby(plan.chosen(), key=lambda pair: pair[1].page):
         if (page_rows := run(kept_events.events_of(store.admin, [page])).get(page)) is None:
             raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
         for place, event in events:
             if (row := _find_in_page(page_rows, event)) is None:
                 continue
-            # A relay may have published it, and died, long before it was kept.
+            # A relay may have published the event and died long before the event was kept, so use the earlier of the two times.
             header = replace(common, first=min(event.first, added_at(row)), overtaken=event.first < selection.whole_since)
             later = _split_for_headers(plan.later(event, place)) if event.key is not None else iter(())
             ids = next(later, [])
@@ -58,7 +58,8 @@ def make_copies(store: Store, run: Run, selection: ResendSelection, common: Rese
 
 
 def _find_in_page(rows: list[list[Any]], event: Planned) -> tuple[Any, ...] | None:
-    """Returns None for an event that was erased after it was chosen. The later ones of its page have moved up then."""
+    """Returns the row of a selected event in its kept page, or None if it was erased after the selection. Searches backwards
+    from its position, since erasing moves the later events of a page up."""
     for position in range(min(event.position, len(rows) - 1), -1, -1):
         if rows[position][ID].decode(errors="replace") == event.id:
             return tuple(rows[position])
@@ -75,30 +76,31 @@ def _make_probes(
     if plan.others(event, OTHERS_MAX) >= OTHERS_MAX:
         return None
     number = 0
-    for number, some in enumerate(_split_for_headers(plan.later(event, place)), 1):
+    for number, batch in enumerate(_split_for_headers(plan.later(event, place)), 1):
         yield _make_copy(
-            row, replace(header, after=None, probe=number, later=[id for _, id in some], places=[at for at, _ in some])
+            row, replace(header, after=None, probe=number, later=[id for _, id in batch], places=[at for at, _ in batch])
         )
     return number
 
 
 def _split_for_headers(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[int, str]]]:
-    """Yields as many events at a time as one header takes."""
-    some: list[tuple[int, str]] = []
+    """Splits a key's later events into batches that each fit into one header."""
+    batch: list[tuple[int, str]] = []
     size = 0
-    for one in later:
-        if some and size + resent.bytes_of(one[1]) > resent.LATER_BYTES:
-            yield some
-            some = []
+    for event in later:
+        if batch and size + resent.bytes_of(event[1]) > resent.LATER_BYTES:
+            yield batch
+            batch = []
             size = 0
-        some.append(one)
-        size += resent.bytes_of(one[1])
-    if some:
-        yield some
+        batch.append(event)
+        size += resent.bytes_of(event[1])
+    if batch:
+        yield batch
 
 
 def _make_copy(row: tuple[Any, ...], header: Resent) -> OutboxRow:
-    """The header comes first, since a schema's two headers must stay the last."""
+    """Returns the outbox row that resends a kept event. The resend header comes first, since a schema's two headers must stay
+    last."""
     [record] = outgoing([row])
     return OutboxRow(
         id=resent.ID_PREFIX + uuid7(),
@@ -115,12 +117,12 @@ def _make_copy(row: tuple[Any, ...], header: Resent) -> OutboxRow:
         delay_s=None,
         strict=False,
         given_id=False,
-        headers=[resent.encode(header), *(one for one in record.headers if one[0] not in resent.NAMES)],
+        headers=[resent.encode(header), *(pair for pair in record.headers if pair[0] not in resent.NAMES)],
     )
 
 
 def is_event(row: OutboxRow) -> bool:
-    """Returns False for a probe and for a manifest."""
+    """Returns whether a row of a resend is the copy of an event, as opposed to a probe or a manifest."""
     return not row.type and not (resent.find(row.headers[:1]) or Resent("", 0, 0)).probe
 
 

@@ -31,9 +31,10 @@ class ResendCriteria:
     keys: frozenset[bytes] = frozenset()
     ids: frozenset[str] = frozenset()
     manifests: Sequence[tuple[int, int]] = ()
-    """Ranges of numbers, of ``topic``."""
+    """Ranges of manifest numbers in ``topic``."""
     by_message: bool = False
-    """Whether the source adds its events to the write-ahead log alone. Copies must take the same way to stay behind them."""
+    """Whether the source writes its events only to the write-ahead log. Copies must then be written there too, to stay behind
+    them."""
 
     def has_page(self, head: Head) -> bool:
         return (
@@ -48,7 +49,7 @@ class ResendCriteria:
 
 @dataclass(slots=True)
 class ResendSelection:
-    """The kept events and manifests that meet the criteria. It must be closed."""
+    """The kept events and manifests that were selected for a resend. The caller must close it."""
 
     criteria: ResendCriteria
     after: int
@@ -61,7 +62,7 @@ class ResendSelection:
     manifests: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
     """By topic, the ranges of manifests all of whose events are chosen. They are sent again too."""
     not_kept: list[str] = field(default_factory=list)
-    """What was asked for by id, key or number, and is not there."""
+    """The events, keys and manifests that were requested but are not kept."""
     keys_found: set[bytes | None] = field(default_factory=set)
 
     def close(self) -> None:
@@ -71,7 +72,8 @@ class ResendSelection:
 def select_events(
     store: Store, run: Run, criteria: ResendCriteria, searched: Callable[[int], object] = lambda _: None
 ) -> ResendSelection:
-    """Reads the kept pages from the first chosen one to the newest. ``searched`` is told each number of events read."""
+    """Selects the kept events that match ``criteria``, reading from the first matching page to the newest. Calls ``searched``
+    with the number of events in each page that it reads."""
     admin = store.admin
     oldest = run(kept_events.oldest(admin, criteria.source))
     keep = run(kept_events.keeps(admin)).get(criteria.source)
@@ -95,7 +97,8 @@ def select_events(
 def _add_pages(
     store: Store, run: Run, selection: ResendSelection, after: int, newest: int, searched: Callable[[int], object]
 ) -> None:
-    """Adds the events behind the page ``after`` to the plan. Those behind ``selection.after`` count only as later ones."""
+    """Adds the events of the kept pages after ``after``, up to ``newest``, to the resend plan. Events after page
+    ``selection.after`` are not resent, and only count as later events of their keys."""
     criteria = selection.criteria
     while after < newest:
         heads, last = run(kept_events.heads(store.admin, criteria.source, criteria.topic, after))
@@ -104,7 +107,7 @@ def _add_pages(
         events = run(kept_events.events_of(store.admin, [head.id for head in heads]))
         for head in heads:
             wanted = head.id <= selection.after and criteria.has_page(head)
-            names = [(one[KEY], one[ID].decode(errors="replace")) for one in events.get(head.id, ())]
+            names = [(row[KEY], row[ID].decode(errors="replace")) for row in events.get(head.id, ())]
             if wanted and criteria.keys:
                 selection.keys_found.update(key for key, id in names if criteria.has_event(key, id))
             selection.plan.add(
@@ -117,12 +120,13 @@ def _add_pages(
 def _add_manifests(store: Store, run: Run, selection: ResendSelection) -> None:
     criteria = selection.criteria
     topics = [
-        one
-        for one in run(kept_events.topics(store.admin))
-        if one.source == criteria.source and criteria.topic in (None, one.topic)
+        topic
+        for topic in run(kept_events.topics(store.admin))
+        if topic.source == criteria.source and criteria.topic in (None, topic.topic)
     ]
     ranges = {
-        one.topic: run(kept_events.manifests_of(store.admin, one, since=criteria.since, until=criteria.until)) for one in topics
+        topic.topic: run(kept_events.manifests_of(store.admin, topic, since=criteria.since, until=criteria.until))
+        for topic in topics
     }
     low, high = ranges.get(criteria.topic or "") or (0, 0)
     for first, last in criteria.manifests:
@@ -130,15 +134,18 @@ def _add_manifests(store: Store, run: Run, selection: ResendSelection) -> None:
         selection.not_kept += [f"manifest {a}" if a == b else f"manifests {a}-{b}" for a, b in gone if a <= b]
     if criteria.keys or criteria.ids:
         return
-    for topic, found in ranges.items():
-        if found is not None:
-            wanted = [(max(first, found[0]), min(last, found[1])) for first, last in criteria.manifests or [found]]
+    for topic, kept_range in ranges.items():
+        if kept_range is not None:
+            wanted = [
+                (max(first, kept_range[0]), min(last, kept_range[1])) for first, last in criteria.manifests or [kept_range]
+            ]
             selection.manifests[topic] = [(first, last) for first, last in wanted if first <= last]
 
 
 def add_unsettled(store: Store, run: Run, selection: ResendSelection) -> None:
-    """Adds the events that were kept after the search, and those that a stopped relay may have published without keeping them:
-    the first ones of the outbox and of the log, and the held and due ones. Needed only for copies that go ahead of these."""
+    """Adds to the resend plan, as later events, those that were kept after the search, and those that a stopped relay may have
+    published without keeping them: the first events of the outbox and of the write-ahead log, and the held and due ones. Needed
+    only if the copies are sent ahead of these events."""
 
     def add(rows: Sequence[tuple[str, str, str, bytes | None, str | bytes]]) -> None:
         selection.plan.add(

@@ -21,23 +21,25 @@ class VerificationStatus(StatusHooks):
     def add_numbers(
         self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
     ) -> None:
-        """A topic that was made anew is no finding once none of its events is missing."""
+        """Fills in ``verified`` and ``not_verified`` of a consumer's status. Stops reporting a recreated topic once none of its
+        events is missing."""
         if not consumer["topics"]:
             return
         if consumer["worker_seen_age_s"] is None:
             consumer["not_verified"] = ["all events: it has never run"]
             return
         admin = database.store.admin
-        found = database.ask(missing_events.verification(admin, consumer["consumer"], consumer["topics"], declared))
-        consumer["verified"] = [{**one, "overdue": not has_positions} for one in found["verified"]]
-        consumer["not_verified"] = found["not_verified"]
+        coverage = database.ask(missing_events.verification(admin, consumer["consumer"], consumer["topics"], declared))
+        consumer["verified"] = [{**comparison, "overdue": not has_positions} for comparison in coverage["verified"]]
+        consumer["not_verified"] = coverage["not_verified"]
         consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not _is_repaired(consumer, lost)]
 
     def add_troubles(
         self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
     ) -> dict[str, str]:
-        """Only where producer and consumer are in one application is it known that manifests are due."""
-        if all(one.outbox_keep is None for one in console.app.services):
+        """Reports consumers that receive none of the manifests that an outbox sends. This is only possible if producer and
+        consumer are in the same application, since otherwise it is unknown that manifests are due."""
+        if all(service.outbox_keep is None for service in console.app.services):
             return {}
         try:
             sent = [topic for database in outboxes for topic in database.ask(kept_events.topics(database.store.admin))]
@@ -54,21 +56,24 @@ class VerificationStatus(StatusHooks):
         return missing_events.problems(consumer)
 
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
-        """Without manifests it is unknown whether events are missing. A source that has ended, and is whole, does not age."""
+        """Returns a consumer's verification gauges. Without manifests, the counts are left out, since it is unknown whether
+        events are missing. A source that has ended with nothing missing does not count towards ``verified_age_seconds``."""
         sources = consumer["verified"]
         if not sources:
             return {"consumer_verified": 0} if consumer["topics"] else {}
-        found: dict[str, float] = {
-            "consumer_verified": not consumer["not_verified"] and not all(one["ended"] for one in sources),
-            "events_missing": sum(one["missing"] for one in sources),
-            "manifests_missing": sum(one["manifests_missing"] for one in sources),
-            "verification_stalled": sum(one.kind == "not_verified" for one in self.problems(consumer)),
+        values: dict[str, float] = {
+            "consumer_verified": not consumer["not_verified"] and not all(source["ended"] for source in sources),
+            "events_missing": sum(source["missing"] for source in sources),
+            "manifests_missing": sum(source["manifests_missing"] for source in sources),
+            "verification_stalled": sum(problem.kind == "not_verified" for problem in self.problems(consumer)),
         }
-        if ages_s := [one["age_s"] for one in sources if not one["ended"] or one["missing"] or one["manifests_missing"]]:
-            found["verified_age_seconds"] = max(ages_s)
-        return found
+        if ages_s := [
+            source["age_s"] for source in sources if not source["ended"] or source["missing"] or source["manifests_missing"]
+        ]:
+            values["verified_age_seconds"] = max(ages_s)
+        return values
 
 
 def _is_repaired(consumer: ConsumerStatus, lost: LostTopic) -> bool:
-    spans = [(one["since"], one["until"]) for one in consumer["verified"] if one["topic"] == lost["topic"]]
+    spans = [(source["since"], source["until"]) for source in consumer["verified"] if source["topic"] == lost["topic"]]
     return bool(spans) and not consumer["not_verified"] and all(since < lost["at"] < until for since, until in spans)

@@ -1,7 +1,8 @@
-"""Reads the manifests of all consumers of a process on one thread, and has them compared with their inboxes.
+"""Reads the manifests of all consumers of a process on one thread, and compares them with their inboxes.
 
-Until a producer sends manifests it only asks the broker now and then whether they exist, and sends no statement. Those that
-have come are compared even if their topic is gone. It never stops a worker: ``health`` tells if it gets nowhere.
+Until a producer sends manifests, the thread only asks the broker now and then whether they exist, and runs no SQL. Manifests
+that have arrived are compared even if their topic is gone. The thread never stops a worker: ``health`` reports if it makes no
+progress.
 """
 
 from __future__ import annotations
@@ -27,22 +28,24 @@ from bothends.worker.worker import Worker
 __all__ = ["Verifier"]
 
 ROUND_S, QUIET_S = 2.0, 75.0
-"""Seconds between two comparisons, and the least patience on queues."""
+"""Seconds between two comparisons, and the minimum time to wait on queues before an absent event counts as missing."""
 LOOK_S, LOOK_MAX_S = 2.0, 30.0
-"""Seconds until the broker is asked for manifests: at first, and at most."""
+"""Seconds between two checks whether the broker has manifests: at first, and at most."""
 _CHECKED_S, _POLL_S, _CLOSE_S = 10.0, 0.2, 2.0
 _REST_EACH_S, _REST_MAX_S = 0.025, 0.8
-"""Seconds between two polls of all subscriptions: more for each further one, and at most. Polls keep them in their groups."""
+"""The pause in seconds between two polls of all subscriptions: for each additional subscription, and at most. Regular polls
+keep the subscriptions in their consumer groups."""
 _OPEN_ROUNDS = 5
-"""Rounds between two looks for manifests that other processes have stored."""
+"""Rounds between two checks for manifests that other processes have stored."""
 _YOUNG_LOG_S, _YOUNG_QUEUE_S = 3_600.0, 60.0
-"""Seconds before a subscription from which on it is sure to get all manifests."""
+"""A new subscription is sure to receive all manifests from this many seconds before it began: on a log, and on queues."""
 _log = logs.get("worker")
 
 
 class Verifier:
-    """Serves ``worker``, and those that are added: they must have the same host and broker. ``open_broker`` returns a client
-    of its own, which this closes; without it the workers' client is used. With ``create`` it makes its queues itself."""
+    """Runs the thread that detects lost events by comparing manifests with inboxes, for ``worker`` and the workers added later.
+    All must have the same host and broker. ``open_broker`` returns a separate broker client, which the verifier closes; without
+    it the workers' client is used. With ``create``, the verifier creates its own queues."""
 
     def __init__(self, worker: Worker, open_broker: Callable[[], Broker] | None = None, *, create: bool = False) -> None:
         self._host = worker.host
@@ -60,11 +63,11 @@ class Verifier:
         """Whether the last polls may have left manifests with the broker."""
 
     def add(self, worker: Worker, *, create: bool = False) -> None:
-        """Must be called before ``run``."""
+        """Adds another worker whose events are to be verified. Must be called before ``run``."""
         self._readers.append(ManifestReader(worker, create=create))
 
     def join_timeout_s(self) -> float:
-        """Returns how long a stop should wait for ``run``, which a silent broker can block."""
+        """Returns how long a shutdown should wait for ``run`` to return, since an unresponsive broker can block it."""
         return _CLOSE_S if self._active_readers() else _POLL_S
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
@@ -86,19 +89,22 @@ class Verifier:
             self._close()
 
     def _pause_s(self) -> float:
-        """If there is a subscription, the last poll waits too."""
+        """Returns the seconds to sleep before the next loop iteration. With subscriptions the pause is short, since the last
+        poll waits too."""
         serving = self._active_readers()
         if subscribed := sum(bool(reader.topics) for reader in serving):
             is_busy = self._has_more or any(reader.must_compare() for reader in serving)
             return 0.0 if is_busy else min(_REST_MAX_S, _REST_EACH_S * (subscribed - 1))
-        return max(0.0, min([ROUND_S] * bool(serving) + [reader.look_at - time.monotonic() for reader in self._readers]))
+        waits_s = [ROUND_S] if serving else []
+        waits_s += [reader.look_at - time.monotonic() for reader in self._readers]
+        return max(0.0, min(waits_s))
 
     def _active_readers(self) -> list[ManifestReader]:
         return [reader for reader in self._readers if reader.serves]
 
     @contextmanager
     def _restart_on_error(self, readers: Sequence[ManifestReader]) -> Iterator[None]:
-        """After an error these readers begin anew, and the others go on."""
+        """Catches an error in the block, closes ``readers`` and schedules their restart. The other readers continue."""
         try:
             yield
         except Exception as error:
@@ -144,22 +150,30 @@ class Verifier:
         reader.schedule_look(LOOK_MAX_S if reader.serves else min(2 * reader.wait_s, LOOK_MAX_S), now)
 
     def _can_subscribe(self, broker: Broker, reader: ManifestReader, topic: str) -> bool:
-        """A queue may outlive its topic, but gets no new reader then: it is asked for once, and then only with its topic."""
+        """Returns whether the reader can subscribe to a manifest topic, and creates its queue if that is allowed. A queue may
+        outlive its topic, so the first check always looks for the queue. If there was none, later checks look for it only while
+        the topic exists."""
         state = partial(self._fetch_topic_state, broker, topic, reader.wait_s / 2)
         if (queues := queues_for(broker, topic)) is None:
             return state() in ("ok", "no_leader")
         try:
             if reader.has_looked and topic not in reader.found and state() == "missing":
                 return False
-        except PublishError as error:  # a consumer needs no right to ask for a topic
+        except PublishError as error:  # A consumer does not need the permission to ask for a topic.
             _log.debug("manifests_not_read", consumer=reader.name, error=error)
         group = manifests.group_for(reader.group)
-        there = queues.state(group, topic) is not None or (reader.creates and state() == "ok" and queues.create(group, topic))
-        (reader.found.add if there else reader.found.discard)(topic)
-        return there
+        has_queue = queues.state(group, topic) is not None or (
+            reader.creates and state() == "ok" and queues.create(group, topic)
+        )
+        if has_queue:
+            reader.found.add(topic)
+        else:
+            reader.found.discard(topic)
+        return has_queue
 
     def _fetch_topic_state(self, broker: Broker, topic: str, fresh_s: float) -> str:
-        """Asks once for all consumers of a topic."""
+        """Returns a topic's state at the broker. The answer or the error is cached for ``fresh_s`` seconds, and shared by all
+        consumers."""
         asked_at, state = self._states.get(topic, (-math.inf, ""))
         if time.monotonic() - asked_at > fresh_s:
             try:
@@ -174,7 +188,8 @@ class Verifier:
     # Reading and comparing
 
     def _read_and_compare(self, stop: threading.Event) -> None:
-        """Waits once at most, in the last poll: on queues, quiet time counts only between rounds that follow closely."""
+        """Polls all subscriptions for manifests, stores them, and runs the comparisons that are due. Only the last poll may
+        block, because on queues quiet time is counted only between rounds that follow each other closely."""
         subscribed = [reader for reader in self._active_readers() if reader.topics]
         self._has_more = False
         for reader in subscribed:
@@ -193,7 +208,8 @@ class Verifier:
                 self._sync_with_database(assigned)
 
     def _receive_together(self) -> None:
-        """Small manifests wait for a round. Those that leave nothing to compare are then stored together."""
+        """Stores the small manifests of all readers once they have waited for a round. Those whose events have all arrived are
+        stored together, in one transaction."""
         waiting = [reader for reader in self._readers if reader.fetched]
         self._store_at = min(self._store_at, time.monotonic() + ROUND_S) if waiting else math.inf
         if time.monotonic() < self._store_at:
@@ -215,7 +231,8 @@ class Verifier:
                     reader.receive(self._get_connection())
 
     def _sync_with_database(self, readers: Sequence[ManifestReader]) -> None:
-        """Records that these readers listen, and learns of open manifests that other processes have stored."""
+        """Records in the database that these readers are receiving manifests, and checks for open manifests that other
+        processes have stored."""
         hosts = self._store.hosts
         now = time.monotonic()
         if now >= self._checked_at or not all(reader.is_checked for reader in readers):
@@ -227,6 +244,6 @@ class Verifier:
                 reader.is_checked = True
         if now >= self._open_at:
             self._open_at = now + _OPEN_ROUNDS * ROUND_S
-            found = run(hosts.with_open_manifests([reader.consumer_id for reader in readers]), self._get_connection())
+            consumer_ids = run(hosts.with_open_manifests([reader.consumer_id for reader in readers]), self._get_connection())
             for reader in readers:
-                reader.has_open = reader.has_open or reader.consumer_id in found
+                reader.has_open = reader.has_open or reader.consumer_id in consumer_ids

@@ -1,4 +1,5 @@
-"""Looks for keys in the arguments of Django tasks. A call has no key, so this can only suggest whose it is."""
+"""Searches the arguments of Django tasks for the keys to erase. A task call has no key of its own, so a match is only a
+hint."""
 
 from __future__ import annotations
 
@@ -19,18 +20,20 @@ _TOKEN = re.compile(r"[^\W_]+|.", re.DOTALL)
 
 
 class CallSearch:
-    """Finds a key as a value, or as whole words in a text: 7 is in ``"/customers/7/"``, and not in 17."""
+    """Finds keys in the arguments and results of task calls, as a value or as whole words in a text: 7 is in
+    ``"/customers/7/"``, but not in 17."""
 
     def __init__(self, keys: Iterable[bytes]) -> None:
         self._texts = {key.decode(errors="surrogateescape"): key for key in keys}
         self._lengths: dict[str, set[int]] = {}
-        """The number of tokens in each key, by its first one."""
+        """The lengths of the keys in tokens, by their first token."""
         for text in self._texts:
             if tokens := _TOKEN.findall(text):
                 self._lengths.setdefault(tokens[0], set()).add(len(tokens))
 
     def in_record(self, record: Record) -> TaskCall | None:
-        """Returns None unless the record is a call with one of the keys. A body that is no call's JSON is searched as text."""
+        """Returns the task call in a record if it contains one of the keys, and otherwise None. A body that is not a JSON
+        object is searched as text."""
         if record.key is not None or not record.value or dict(record.headers).get("ce_type") != TASK_TYPE.encode():
             return None
         try:

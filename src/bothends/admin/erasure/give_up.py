@@ -1,5 +1,8 @@
-"""Gives up what is unhandled of a key. Messages become discarded dead letters with their content, so that a command that is
-killed meanwhile leaves the ties between the key and their ids. What a relay or worker has taken first is left to it."""
+"""Discards the unhandled messages of a key before it is erased.
+
+Received messages first become discarded dead letters that keep their content. If the command is killed at that point, a second
+one can still find their ids by the key. Messages that a relay or worker has already taken are left alone.
+"""
 
 from __future__ import annotations
 
@@ -32,29 +35,35 @@ _RELAYED_TABLES: tuple[EventTable, ...] = ("outbox", "delayed", "held")
 
 
 def give_up(search: KeySearch, survey: Survey) -> list[Unhandled]:
-    """Returns what it has given up. The rest was handled or published meanwhile, or the next survey finds it again."""
+    """Discards the unhandled messages that ``survey`` lists, and returns those that were discarded. The others were handled or
+    published meanwhile, or the next search finds them again."""
     done: set[tuple[str | None, str]] = set()
     unsettled = grouped((row for row in survey.rows if not row.is_settled), lambda row: row.database)
     not_begun: set[Name] = set()
     for database, rows in unsettled.items():
         done.update(_give_up_received(search, database, rows, not_begun))
-    for reader, arrivals in grouped(survey.expected, lambda one: one.reader).items():
-        for some in chunks(arrivals):
-            done.update((reader.row.name, id) for id in _try(search, reader.database, partial(_discard_unread, reader, some)))
+    for reader, arrivals in grouped(survey.expected, lambda arrival: arrival.reader).items():
+        for batch in chunks(arrivals):
+            done.update((reader.row.name, id) for id in _try(search, reader.database, partial(_discard_unread, reader, batch)))
     for database, rows in unsettled.items():
         done.update((None, id) for id in _withdraw_events(search, database, rows))
     awaited: set[str] = set()
     for database in search.databases:
-        for some_names in chunks(survey.awaited):
-            awaited.update(_try(search, database, partial(_fail_requests, database.store.admin, some_names, not_begun)))
+        for name_batch in chunks(survey.awaited):
+            awaited.update(_try(search, database, partial(_fail_requests, database.store.admin, name_batch, not_begun)))
         for row in unsettled.get(database, ()):
             if row.table == "tasks":
                 awaited.update(_try(search, database, partial(_cancel_task, database.store, row.name)))
-    return [one for one in survey.unhandled if (one.consumer, one.id) in done or (one.state == "awaited" and one.id in awaited)]
+    return [
+        message
+        for message in survey.unhandled
+        if (message.consumer, message.id) in done or (message.state == "awaited" and message.id in awaited)
+    ]
 
 
 def _try(search: KeySearch, database: Database, make: Callable[[], Steps[list[T]]]) -> list[T]:
-    """Returns nothing if a handler or a relay has locked the rows for long. They then stay unhandled, and are reported."""
+    """Runs the steps in a transaction with a short lock timeout. Returns an empty list if a handler or a relay holds the locks
+    for longer; the messages then stay unhandled, and are reported."""
 
     def steps() -> Steps[list[T]]:
         yield from database.store.admin.give_way(_LOCK_S, _SILENT_S)
@@ -86,21 +95,22 @@ def _cancel_task(store: Store, name: Name) -> Steps[list[str]]:
 def _give_up_received(
     search: KeySearch, database: Database, rows: Sequence[Row], not_begun: set[Name]
 ) -> Iterator[tuple[str | None, str]]:
-    """Yields the consumer and the id of each, and adds to ``not_begun``. Takes the last parked messages first: a worker that
-    comes between two transactions must not find a gap."""
+    """Discards parked messages and dead letters, and yields the consumer and the id of each. Adds the messages that never began
+    to run to ``not_begun``. Discards the last parked messages of a key first, so that a worker that runs between two
+    transactions finds no gap."""
     admin = database.store.admin
     parked = grouped((row for row in rows if row.table == "parked"), lambda row: row.ref[:-1])
     for (consumer, topic, key, keyed), messages in parked.items():
         known = search.consumers[database].get(consumer)
         receiver = None if known is None else receiver_of(search.console, known.name)
         queue = Queue(consumer, topic, bool(keyed), key)
-        for some in chunks(messages[::-1], _MESSAGES_AT_ONCE):
-            discard = partial(_discard_parked, database.store, queue, some, receiver, frees=some[-1] is messages[0])
+        for batch in chunks(messages[::-1], _MESSAGES_AT_ONCE):
+            discard = partial(_discard_parked, database.store, queue, batch, receiver, frees=batch[-1] is messages[0])
             discarded = _try(search, database, discard)
             not_begun.update(name for name, has_begun in discarded if not has_begun)
             yield from ((known and known.name, id) for (_, id), _ in discarded)
-    for some in chunks([row for row in rows if row.table == "dead_letters"], _MESSAGES_AT_ONCE):
-        for consumer, id in _try(search, database, partial(_discard_dead_letters, admin, some)):
+    for batch in chunks([row for row in rows if row.table == "dead_letters"], _MESSAGES_AT_ONCE):
+        for consumer, id in _try(search, database, partial(_discard_dead_letters, admin, batch)):
             known = search.consumers[database].get(consumer)
             yield known and known.name, id
 
@@ -108,17 +118,20 @@ def _give_up_received(
 def _discard_parked(
     store: Store, queue: Queue, messages: Sequence[Row], receiver: Receiver | None, *, frees: bool
 ) -> Steps[list[tuple[Name, bool]]]:
-    """Returns the name of each message that it has discarded, and whether that had begun."""
+    """Turns parked messages of one key into discarded dead letters. Returns the source and id of each, and whether it had begun
+    to run."""
     admin = store.admin
     discarded: list[tuple[Name, bool]] = []
     if not (yield from erased_rows.lock_unless_leased(admin, queue)):
         return discarded
-    not_begun = yield from dropped_rows.not_begun(store, queue.consumer, [(one.name[1], one.ref[-1]) for one in messages])
+    not_begun = yield from dropped_rows.not_begun(
+        store, queue.consumer, [(message.name[1], message.ref[-1]) for message in messages]
+    )
     for message in messages:
         position = message.ref[-1]
-        if (found := (yield from erased_rows.lock_parked(admin, queue, position))) is None:
+        if (locked := (yield from erased_rows.lock_parked(admin, queue, position))) is None:
             continue
-        letter = found[0] or (yield from dead_letter_rows.add_skipped(admin, queue, position))
+        letter = locked[0] or (yield from dead_letter_rows.add_skipped(admin, queue, position))
         yield from dead_letter_rows.close(admin, letter, "discarded")
         yield from key_rows.delete_parked(admin, queue, position)
         source, id = message.name
@@ -149,16 +162,17 @@ def _discard_dead_letters(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[
 
 
 def _discard_unread(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[list[str]]:
-    """Unpublished events get inbox rows too: a relay may have sent one, and died before it recorded that."""
-    names = {one.name for one in arrivals if one.name[1] and reader.declared.inbox}
+    """Adds "discarded" inbox rows for events that a consumer has not received, and returns their ids. Unpublished events get
+    such rows too: a relay may have sent one, and died before it recorded that."""
+    names = {arrival.name for arrival in arrivals if arrival.name[1] and reader.declared.inbox}
     ids = yield from erased_rows.add_discarded(reader.database.store.admin, reader.row.id, names)
     yield from pass_versions(reader, arrivals)
     return ids
 
 
 def pass_versions(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[None]:
-    """Counts the versions up to those of these events as handled, or later ones would wait for them."""
-    highest = dict(sorted(one.sequence for one in arrivals if one.sequence is not None))
+    """Marks the entity versions up to those of these events as handled, since later versions would otherwise wait for them."""
+    highest = dict(sorted(arrival.sequence for arrival in arrivals if arrival.sequence is not None))
     if highest:
         sequences = reader.database.store.sequences
         reached = yield from sequences.lock(reader.row.id, highest)
@@ -170,8 +184,8 @@ def pass_versions(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[None]:
 
 def _withdraw_events(search: KeySearch, database: Database, rows: Sequence[Row]) -> Iterator[str]:
     admin = database.store.admin
-    for some in chunks([row for row in rows if row.table == "timers"]):
-        yield from _try(search, database, partial(_cancel_timers, admin, some))
+    for batch in chunks([row for row in rows if row.table == "timers"]):
+        yield from _try(search, database, partial(_cancel_timers, admin, batch))
     if waiting := [row for row in rows if row.table in _RELAYED_TABLES]:
         owners = database.ask(key_search.lane_owners(admin))
         for relay in {relay for _, relay, process, lasts in owners if is_gone(process, lasts, admin.dialect.has_server)}:
@@ -188,10 +202,11 @@ def _cancel_timers(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[str]]:
 
 
 def _delete_unpublished(store: Store, rows: Sequence[Row]) -> Steps[list[str]]:
-    """Deletes all or none: without its first event, a relay would publish those that wait behind it."""
+    """Deletes unpublished events, and returns their ids. Deletes all or none: if only a key's first event were deleted, a relay
+    would publish those that wait behind it."""
     admin = store.admin
     by_table = {table: {row.ref[0]: row.lane for row in rows if row.table == table} for table in _RELAYED_TABLES}
-    lanes = {table: its for table, its in by_table.items() if its}
+    lanes = {table: lane_by_seq for table, lane_by_seq in by_table.items() if lane_by_seq}
     if not (yield from erased_rows.is_beyond_relays(store, lanes)):
         return []
     for table, seqs in lanes.items():

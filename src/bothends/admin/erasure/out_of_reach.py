@@ -1,4 +1,4 @@
-"""Says where the content of an erased key stays, and for how long."""
+"""Reports where the content of an erased key remains, and for how long."""
 
 from __future__ import annotations
 
@@ -21,25 +21,28 @@ _DAY_S = 86_400.0
 
 
 class Place(NamedTuple):
+    """A place where erased content may remain, such as a broker's topic or a backup, and for how long."""
+
     what: str
     lasts: str
     topic: str | None = None
     until: str | None = None
-    """The time by which it is gone (RFC 3339), if the broker's settings name one."""
+    """The time by which the content is gone (RFC 3339), if the broker's settings determine one."""
 
 
 def out_of_reach(search: KeySearch, *, has_erased: bool) -> list[Place]:
-    """With ``has_erased`` it first empties the write-ahead log of an SQLite file."""
+    """Returns the places where the key's content may remain after erasure. With ``has_erased``, first empties the write-ahead
+    log of each SQLite database."""
     first = search.databases[0]
     at_s = first.ask(now_s(first.store.admin))
-    places = [place for one in search.topics.values() for place in _of_topic(search, one, at_s)]
+    places = [place for topic in search.topics.values() for place in _of_topic(search, topic, at_s)]
     for database in search.databases:
-        places += _of_database(database, has_erased=has_erased)
+        places += _places_in_database(database, has_erased=has_erased)
     for service in search.console.app.services:
         if need_source(search.console.app.settings[service.name]) == "message":
             places.append(Place(f"events of {service.name} that wait in the write-ahead log", "a relay still publishes them"))
-    consumers = [one for service in search.console.app.services for one in service.consumers.values()]
-    if any(one.sequenced for one in consumers):
+    consumers = [consumer for service in search.console.app.services for consumer in service.consumers.values()]
+    if any(consumer.sequenced for consumer in consumers):
         places.append(Place("the key and its version in the table sequences", "until the consumer is forgotten"))
     return [
         *places,
@@ -74,7 +77,7 @@ def _of_topic(search: KeySearch, topic: TopicSearch, at_s: float) -> Iterator[Pl
 
 
 def _retention(topic: TopicSearch) -> tuple[str, float | None]:
-    """Returns how long a record of this moment stays: in words, and in seconds if there is a limit."""
+    """Returns how long the broker keeps a record that is published now: in words, and in seconds if there is a limit."""
     try:
         broker = topic.console.answering_broker(topic.service)
         window = broker.window(topic.topic)
@@ -95,7 +98,7 @@ def _days(seconds: float) -> str:
     return f"{seconds / _DAY_S:.3g} d" if seconds >= _DAY_S else f"{seconds / 3600:.2g} h"
 
 
-def _of_database(database: Database, *, has_erased: bool) -> Iterator[Place]:
+def _places_in_database(database: Database, *, has_erased: bool) -> Iterator[Place]:
     name = database.name
     if database.store.dialect.has_server:
         yield Place(f"old row versions in the database of {name}", "until VACUUM has run and their space is used again")

@@ -1,4 +1,5 @@
-"""Erases keys. Rows that tie ids to a key go last, so that a second command finds all that a killed one has left."""
+"""Erases the content of keys. Rows that link message ids to a key are erased last, so that a second command finds everything
+that a killed one has left."""
 
 from __future__ import annotations
 
@@ -23,7 +24,8 @@ __all__ = ["check_possible", "erase"]
 
 
 def check_possible(survey: Survey) -> None:
-    """Raises Refused if the rows of an outbox cannot be deleted."""
+    """Raises OperatorCommandRefused if a PostgreSQL publication forbids deleting the outbox rows that the erasure must
+    remove."""
     for database in {row.database for row in survey.rows if row.table == "outbox"}:
         if statements := database.ask(database.store.erasure.needed_for_deletes()):
             raise Refused(
@@ -33,8 +35,9 @@ def check_possible(survey: Survey) -> None:
 
 
 def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandled], Survey]:
-    """Gives up what is unhandled, and erases the key. Returns what it has given up, and what is left: nothing, unless a relay,
-    a worker or the application has come between. Raises Refused while a resend runs."""
+    """Discards the keys' unhandled messages, and erases their content. Returns the discarded messages, and a new search result,
+    which is empty unless a relay, a worker or the application has interfered. Raises OperatorCommandRefused while a resend
+    runs."""
     for database in search.databases:
         database.ask(database.store.erasure.overwrite_deleted())
         _write_audit_rows(search, database, survey, actor)
@@ -43,7 +46,7 @@ def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandl
         given_up = give_up(search, survey)
         if (survey := search.survey()).unhandled:
             return given_up, survey
-    for reader, arrivals in grouped(survey.abandoned, lambda one: one.reader).items():
+    for reader, arrivals in grouped(survey.abandoned, lambda arrival: arrival.reader).items():
         reader.database.transact(partial(pass_versions, reader, arrivals))
     _erase_by_name(search, survey)
     _erase_rows(search, [row for row in survey.rows if row.name in survey.replies])
@@ -52,13 +55,13 @@ def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandl
 
 
 def _write_audit_rows(search: KeySearch, database: Database, survey: Survey, actor: Actor) -> None:
-    """Each has a key's hash, which proves an erasure to whoever knows the key. The key itself may be an address.
-    The counts are those of all keys together."""
+    """Writes an audit row for each key. The row has only the key's hash, since the key itself may be personal data such as an
+    address; the hash proves the erasure to whoever knows the key. The counts are totals over all keys."""
     rows: dict[str, int] = {}
     for (service, table, _), count in survey.counts().items():
         if service == database.name:
             rows[table] = rows.get(table, 0) + count
-    unhandled = sum(one.service == database.name for one in survey.unhandled)
+    unhandled = sum(message.service == database.name for message in survey.unhandled)
     if rows or unhandled:
         detail = {"topic": search.target.topic, "rows": rows, "unhandled": unhandled, "keys": len(search.target.keys)}
         for keys in chunks(list(search.target.keys)):
@@ -81,13 +84,13 @@ def _erase_by_name(search: KeySearch, survey: Survey) -> None:
 
 
 def _erase_rows(search: KeySearch, rows: Sequence[Row]) -> None:
-    for (database, table), its in grouped(rows, lambda row: (row.database, row.table)).items():
+    for (database, table), table_rows in grouped(rows, lambda row: (row.database, row.table)).items():
         admin = database.store.admin
         if table == "kept":
-            _erase_kept(search, database, its)
+            _erase_kept(search, database, table_rows)
             continue
-        for some in chunks(its):
-            refs = [row.ref[0] for row in some]
+        for batch in chunks(table_rows):
+            refs = [row.ref[0] for row in batch]
             if table == "outbox":
                 database.transact(partial(erased_rows.delete_events, admin, "outbox", refs))
             elif table == "delayed":
@@ -96,13 +99,14 @@ def _erase_rows(search: KeySearch, rows: Sequence[Row]) -> None:
                 database.transact(partial(erased_rows.erase_dead_letters, admin, refs))
             else:
                 assert table == "tasks", "the rows of all other tables are unhandled"
-                for row in some:
+                for row in batch:
                     database.transact(partial(erased_rows.erase_task, database.store, *row.name))
             search.advance()
 
 
 def _erase_kept(search: KeySearch, database: Database, rows: Sequence[Row]) -> None:
-    """Takes the lease of resends, since one that runs has pages in its memory."""
+    """Erases events from the pages that are kept for resending. Takes the resend lease, since a running resend holds pages in
+    memory."""
     admin = database.store.admin
     lease = uuid.uuid4().hex[:16]
     try:

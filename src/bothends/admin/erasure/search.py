@@ -1,6 +1,8 @@
-"""Finds all that the application's databases have of some keys, and what of it is unhandled. It changes nothing.
+"""Finds everything that the application's databases store about the keys to erase, and which of their messages are unhandled.
+Changes nothing.
 
-Places are read in the order in which events pass through them, so that one that moves meanwhile is met at least once.
+Tables and topics are read in the order in which events pass through them, so an event that moves during the search is found at
+least once.
 """
 
 from __future__ import annotations
@@ -80,14 +82,15 @@ _Belongs = Callable[[Record, str], bool]
 
 
 def is_gone(process: str, lease_lasts: bool, has_server: bool) -> bool:
-    """Returns whether a relay is dead. One that lives on this host is not, even if it is frozen and its lease has ended."""
+    """Returns whether a relay is dead. A relay whose process is alive on this host is not, even if it is frozen and its lease
+    has expired."""
     is_alive = lives(process, has_server)
     return not lease_lasts if is_alive is None else not is_alive
 
 
 class KeySearch:
-    """Searches for all keys in one pass. It remembers the ids that it has found, since erasing cuts their ties to the keys.
-    ``advance`` is called after each part of a table and each page of a topic."""
+    """Searches databases and topics for all keys to erase in one pass. It remembers the message ids that it has found, since
+    erasing removes their link to the keys. ``advance`` is called after each part of a table and each page of a topic."""
 
     def __init__(self, console: Console, target: Target, newest: int, advance: Callable[[], object] = lambda: None) -> None:
         self.console = console
@@ -96,11 +99,11 @@ class KeySearch:
         self.databases = console.databases()
         self.consumers: dict[Database, dict[int, Recorded]] = {}
         self.topics: dict[tuple[str, str], TopicSearch] = {}
-        """By the broker's URL and the topic."""
+        """The search of each topic, by the broker's URL and the topic's name."""
         self.topics_of_rows: set[str] = set()
         """The topics that the key's rows and their replies belong to."""
         self.seen: set[bytes] = set()
-        """The keys that a row, a digest or a record has had. The others may be misspelt."""
+        """The keys that were found in a row, a digest or a record. The others may be misspelt."""
         self._newest = newest
         self._calls = CallSearch(target.keys)
         self._keys_by_id: dict[str, bytes] = {}
@@ -110,10 +113,11 @@ class KeySearch:
         self._own: set[tuple[Database, int]] = set()
         self._survey = Survey()
         self._published: list[tuple[str, float, Arrival]] = []
-        """The events of ``kept`` and of the outbox that were published, with their table and their time."""
+        """The published events in ``kept`` and in the outbox, each with its table and its time."""
 
     def _add_consumers(self, database: Database) -> None:
-        """A consumer may start for the first time between two surveys."""
+        """Loads the database's consumers. Called for each search, since a consumer may start for the first time between two
+        searches."""
         self.consumers[database] = {row.id: row for row in database.ask(recorded(database.store.admin.table))}
         for row, owner, declared in self.console.owned(database):
             if (database, row.id) in self._own:
@@ -125,7 +129,8 @@ class KeySearch:
                 self._readers.append(Reader(database, row, as_carried(declared, note), note))
 
     def survey(self) -> Survey:
-        """Raises Refused for more than ``ROWS_MAX`` rows."""
+        """Searches all tables and topics, and returns what they hold of the keys. Raises OperatorCommandRefused for more than
+        ``ROWS_MAX`` rows."""
         self._survey = survey = Survey()
         self._published = []
         wanted = Wanted(self.target.keys, _marker_of(self.target))
@@ -149,7 +154,9 @@ class KeySearch:
             self._search_sagas(database, wanted)
             self._search_by_name(database)
             self._search_mentions(database)
-        survey.unhandled = [one._replace(key=shown(self._keys_by_id.get(one.id))) for one in dict.fromkeys(survey.unhandled)]
+        survey.unhandled = [
+            message._replace(key=shown(self._keys_by_id.get(message.id))) for message in dict.fromkeys(survey.unhandled)
+        ]
         return survey
 
     def _scan(self, database: Database, scan: Scan) -> Iterator[Sequence[Ref]]:
@@ -177,7 +184,7 @@ class KeySearch:
             self._check_size()
 
     def _note_message(self, record: Record, names: Iterable[Name], key: bytes | None = None) -> None:
-        """``key`` is given if a consumer's format has made it."""
+        """Remembers the sources and ids of a matching record. ``key`` is given if a consumer's format has derived the key."""
         names = list(names)
         for _, id in names:
             self._note_key(self.target.key_of(record, id) if key is None else key, id)
@@ -198,7 +205,7 @@ class KeySearch:
         self._note_message(record, [row.name])
 
     def _arrivals(self, record: Record) -> list[Arrival]:
-        readers = [one for one in self._readers if record.origin.topic in one.declared.topics]
+        readers = [reader for reader in self._readers if record.origin.topic in reader.declared.topics]
         return [arrival for reader in readers if (arrival := reader.arrival(record)) is not None]
 
     # The producer's tables
@@ -221,7 +228,8 @@ class KeySearch:
             self._add_event(database, "kept", event, belongs)
 
     def _add_event(self, database: Database, table: str, event: EventRow, belongs: _Belongs) -> Row | None:
-        """Returns None if the event is not among those wanted."""
+        """Adds an event to the search result, and returns its row. Returns None if ``belongs`` rejects the event, or it has
+        another key."""
         key = event.row[KEY]
         if key is not None and key not in self.target.keys:
             return None
@@ -232,14 +240,14 @@ class KeySearch:
         if not belongs(record, name[1]):
             self._note_call(self._calls.in_record(record))
             return None
-        its_lane = 0 if table == "timers" else event.ref[0] % LANES if key is None else lane(key)
+        event_lane = 0 if table == "timers" else event.ref[0] % LANES if key is None else lane(key)
         ref = (*event.ref, event.row[ID].decode()) if table == "timers" else event.ref
-        row = Row(database, table, ref, record.origin.topic, name, not event.state, its_lane)
+        row = Row(database, table, ref, record.origin.topic, name, not event.state, event_lane)
         self._add_row(row, record)
         if event.state:
             self._survey.expected += self._arrivals(record)
         else:
-            self._published += [(table, event.kept_s or added_at(event.row), one) for one in self._arrivals(record)]
+            self._published += [(table, event.kept_s or added_at(event.row), arrival) for arrival in self._arrivals(record)]
         return row
 
     def _search_debezium(self, database: Database) -> None:
@@ -250,7 +258,7 @@ class KeySearch:
     # Between producer and consumer
 
     def _search_topics(self) -> list[Arrival]:
-        """Returns the records that consumers have not read."""
+        """Searches the brokers' topics for the keys. Returns the matching records that consumers have not read."""
         app = self.console.app
         for service in app.services:
             url = app.settings[service.name].broker_url
@@ -258,14 +266,16 @@ class KeySearch:
                 continue
             database = self.console.database(service)
             of_rows = [row.topic for row in self._survey.rows if row.database is database]
-            copies = [one.dead_letter_topic for one in service.consumers.values() if self.target.topic in one.topics]
+            copies = [
+                consumer.dead_letter_topic for consumer in service.consumers.values() if self.target.topic in consumer.topics
+            ]
             topics = [self.target.topic, *copies] if self.target.topic else [*uses(service, {}), *of_rows]
             for topic in topics:
                 if topic and not topic.endswith(manifests.SUFFIX) and (url, topic) not in self.topics:
                     readers = [
-                        one
-                        for one in self._readers
-                        if topic in one.declared.topics and app.settings[one.declared.service.name].broker_url == url
+                        reader
+                        for reader in self._readers
+                        if topic in reader.declared.topics and app.settings[reader.declared.service.name].broker_url == url
                     ]
                     self.topics[url, topic] = TopicSearch(self.console, service, topic, readers)
         return [
@@ -275,41 +285,51 @@ class KeySearch:
         ]
 
     def _find_owed(self) -> list[Arrival]:
-        """Returns the published events for which consumers answer. The broker may have lost them, or have them in a queue.
-        A passed row of the outbox may also be of an event that was discarded, so it counts only if no log tells better."""
+        """Returns the published events that lie within a consumer's coverage, so that it must handle them. The broker may have
+        lost them, or hold them in a queue. An outbox row that the relay has passed may also belong to a discarded event, so it
+        counts only if the topic is not a searchable log."""
         logs = {search.topic for search in self.topics.values() if search.is_log}
         aside = {row.name for row in self._survey.rows if row.table in ("held", "delayed")}
         published = [
-            (at_s, one)
-            for table, at_s, one in self._published
-            if table == "kept" or (one.topic not in logs and one.name not in aside)
+            (at_s, arrival)
+            for table, at_s, arrival in self._published
+            if table == "kept" or (arrival.topic not in logs and arrival.name not in aside)
         ]
         owed = []
         for reader, events in grouped(published, lambda pair: pair[1].reader).items():
             record = reader.database.ask(answered(reader.database.store.admin, reader.row.id))
-            owed += [one for at_s, one in events if reader.declared.inbox and at_s > record.since(one.topic, one.type)]
+            owed += [
+                arrival
+                for at_s, arrival in events
+                if reader.declared.inbox and at_s > record.since(arrival.topic, arrival.type)
+            ]
         return owed
 
     def _add_unread(self, arrivals: list[Arrival]) -> None:
-        for (reader, source), its in grouped(arrivals, lambda one: (one.reader, one.name[0])).items():
+        for (reader, source), group in grouped(arrivals, lambda arrival: (arrival.reader, arrival.name[0])).items():
             admin = reader.database.store.admin
-            for some in chunks(its):
-                absent = reader.database.ask(received_manifests.absent(admin, reader.row.id, source, [a.name[1] for a in some]))
-                for one in (one for one in some if one.name[1] in absent):
-                    stuck = None if reader.declared.inbox and one.name[1] else _NO_INBOX
-                    self._survey.expected.append(one)
+            for batch in chunks(group):
+                absent = reader.database.ask(
+                    received_manifests.absent(admin, reader.row.id, source, [a.name[1] for a in batch])
+                )
+                for arrival in (arrival for arrival in batch if arrival.name[1] in absent):
+                    stuck = None if reader.declared.inbox and arrival.name[1] else _NO_INBOX
+                    self._survey.expected.append(arrival)
                     self._survey.unhandled.append(
-                        Unhandled(reader.database.name, "unread", one.topic, one.name[1], reader.row.name, stuck)
+                        Unhandled(reader.database.name, "unread", arrival.topic, arrival.name[1], reader.row.name, stuck)
                     )
 
     def _add_unread_calls(self) -> None:
-        """No table may have a call that waits at the broker. One that was erased by its id has an inbox row."""
+        """Adds the matching task calls that still wait at the broker, and so may be in no table. Skips calls with an inbox row,
+        such as those that were erased by their id."""
         unread = [pair for search in self.topics.values() for pair in search.unread_calls]
-        for (reader, source), its in grouped(unread, lambda pair: (pair[0].reader, pair[0].name[0])).items():
+        for (reader, source), group in grouped(unread, lambda pair: (pair[0].reader, pair[0].name[0])).items():
             admin = reader.database.store.admin
-            for some in chunks([call for _, call in its]):
-                absent = reader.database.ask(received_manifests.absent(admin, reader.row.id, source, [one.id for one in some]))
-                for call in some:
+            for batch in chunks([call for _, call in group]):
+                absent = reader.database.ask(
+                    received_manifests.absent(admin, reader.row.id, source, [call.id for call in batch])
+                )
+                for call in batch:
                     self._note_call(call if call.id in absent else None)
 
     # The consumer's tables
@@ -319,34 +339,39 @@ class KeySearch:
         by_short = self.target.by_short if wanted.keys else {}
         for table in _RECEIVED_TABLES:
             scan = key_search.received_scan(admin, table, wanted, by_short)
-            for one in self._rows(database, scan, partial(key_search.received_rows, admin, table)):
-                if one.ordering_key in by_short and self.target.has_topic(one.record):
-                    self._note_key(by_short[one.ordering_key], one.id)
-                    self._add_received(database, table, one)
-                elif belongs(one.record, one.id if one.ordering_key is None else ""):
-                    self._add_received(database, table, one)
+            for received in self._rows(database, scan, partial(key_search.received_rows, admin, table)):
+                if received.ordering_key in by_short and self.target.has_topic(received.record):
+                    self._note_key(by_short[received.ordering_key], received.id)
+                    self._add_received(database, table, received)
+                elif belongs(received.record, received.id if received.ordering_key is None else ""):
+                    self._add_received(database, table, received)
                 else:
-                    self._note_call(self._calls.in_record(one.record))
+                    self._note_call(self._calls.in_record(received.record))
 
-    def _add_received(self, database: Database, table: str, one: ReceivedRow) -> None:
-        """A redriven dead letter is unhandled as its parked message."""
-        topic = one.record.origin.topic
-        is_settled = one.state not in ("parked", "open")
-        self._add_row(Row(database, table, one.ref, topic, (one.source, one.id), is_settled), one.record)
+    def _add_received(self, database: Database, table: str, received: ReceivedRow) -> None:
+        """Adds a parked message or a dead letter to the search result. A redriven dead letter does not count as unhandled,
+        since its parked message does."""
+        topic = received.record.origin.topic
+        is_settled = received.state not in ("parked", "open")
+        self._add_row(Row(database, table, received.ref, topic, (received.source, received.id), is_settled), received.record)
         if not is_settled:
-            consumer: Recorded | None = self.consumers[database].get(one.consumer)
-            stuck = None if (database, one.consumer) in self._own or self.target.topic else _FOREIGN
-            state: State = "parked" if one.state == "parked" else "dead"
-            self._survey.unhandled.append(Unhandled(database.name, state, topic, one.id, consumer and consumer.name, stuck))
-        if one.state != "done" and one.reason != "conflict":
+            consumer: Recorded | None = self.consumers[database].get(received.consumer)
+            stuck = None if (database, received.consumer) in self._own or self.target.topic else _FOREIGN
+            state: State = "parked" if received.state == "parked" else "dead"
+            self._survey.unhandled.append(
+                Unhandled(database.name, state, topic, received.id, consumer and consumer.name, stuck)
+            )
+        if received.state != "done" and received.reason != "conflict":
             for reader in self._readers:
-                is_its = reader.database is database and reader.row.id == one.consumer and reader.declared.sequenced
-                if is_its and (arrival := reader.arrival(one.record)) is not None:
+                is_sequenced_reader = (
+                    reader.database is database and reader.row.id == received.consumer and reader.declared.sequenced
+                )
+                if is_sequenced_reader and (arrival := reader.arrival(received.record)) is not None:
                     self._survey.abandoned.append(arrival)
 
     def _search_tasks(self, database: Database, wanted: Wanted) -> None:
         admin = database.store.admin
-        named = {one.id for one in self._survey.unhandled}
+        named = {message.id for message in self._survey.unhandled}
         scan = key_search.task_scan(admin, wanted)
         for source, id, topic, call, outcome in self._rows(database, scan, partial(key_search.task_calls, admin)):
             content = json.loads(call) | {"value": json.loads(outcome or "{}").get("value")}
@@ -354,8 +379,8 @@ class KeySearch:
                 continue
             if id.encode() not in self.target.keys:
                 self._note_call(self._calls.in_content(id, topic, content))
-            elif self.target.topic in (None, topic) and (found := database.ask(tasks.read(database.store, source, id))):
-                waits = found[1].status == "waiting"
+            elif self.target.topic in (None, topic) and (task := database.ask(tasks.read(database.store, source, id))):
+                waits = task[1].status == "waiting"
                 self._survey.rows.append(Row(database, "tasks", (source, id), topic, (source, id), not waits))
                 self._names[source, id] = None
                 self._note_key(id.encode(), id)
@@ -363,17 +388,19 @@ class KeySearch:
                     self._survey.unhandled.append(Unhandled(database.name, "awaited", topic, id))
 
     def _search_digests(self, database: Database) -> None:
-        """Finds the messages of results, errors and replies that have outlived them. Inboxes are large, so those of consumers
-        that are known to take no commands are left out."""
+        """Finds messages by the key digests in stored results, errors and replies, which outlive the messages. Inboxes are
+        large, so those of consumers that are known to handle no commands are skipped."""
 
         def has_key(digests: bytes | None) -> bool:
             if (key := self.target.key_in_digest(digests)) is not None:
                 self.seen.add(key)
             return key is not None
 
-        silent = {row.id for row, _, declared in self.console.owned(database) if declared is not None and not declared.commands}
+        without_commands = {
+            row.id for row, _, declared in self.console.owned(database) if declared is not None and not declared.commands
+        }
         places: list[tuple[DigestTable, int | None]] = [("effects", None), ("requests", None)]
-        places += [("inbox", consumer) for consumer in self.consumers[database] if consumer not in silent]
+        places += [("inbox", consumer) for consumer in self.consumers[database] if consumer not in without_commands]
         for table, consumer in places:
             for refs in self._scan(database, key_search.digest_scan(table, consumer, has_key)):
                 names = [(ref[2], ref[1]) if table == "effects" else (ref[1], ref[0]) for ref in refs]
@@ -383,8 +410,9 @@ class KeySearch:
                 self._check_size()
 
     def _search_sagas(self, database: Database, wanted: Wanted) -> None:
-        """An open instance needs its commands and their answers, whatever their key and topic. Another key's instance may have
-        stored a command or an undo of a key, which no other row knows."""
+        """Finds the saga instances that mention the keys, and reports the open ones as unhandled. An open instance needs its
+        commands and their replies, whatever their key and topic. An instance with another key may have stored a command or an
+        undo for one of the keys, which no other row shows."""
         topic = self.target.topic
         admin = database.store.admin
         sagas = self.consumers[database]
@@ -401,37 +429,40 @@ class KeySearch:
             elif steps:
                 refs[row.id] = (number, key, *steps)
         self._survey.mentions += [(database, Mention("sagas", ref)) for ref in refs.values()]
-        for some in chunks(sorted(ids.union(refs))):
-            for number, id in database.ask(saga_rows.find_open(admin, some)):
+        for batch in chunks(sorted(ids.union(refs))):
+            for number, id in database.ask(saga_rows.find_open(admin, batch)):
                 name = sagas[number].name if number in sagas else None
                 self._survey.unhandled.append(Unhandled(database.name, "running", topic, id, name, _SAGA))
 
     def _search_mentions(self, database: Database) -> None:
         admin, target = database.store.admin, self.target
-        found = [
-            (target.by_short.get(key), one) for key, one in database.ask(key_search.marked_calls(admin)) if key is not None
+        mentions = [
+            (target.by_short.get(key), mention)
+            for key, mention in database.ask(key_search.marked_calls(admin))
+            if key is not None
         ]
         for refs in self._scan(database, key_search.resent_key_scan(target.by_short)):
             of_topic = [(topic, key) for *_, topic, key in refs if target.topic in (None, topic)]
-            found += [(target.by_short[key], Mention("resent_keys", (topic, key))) for topic, key in of_topic]
+            mentions += [(target.by_short[key], Mention("resent_keys", (topic, key))) for topic, key in of_topic]
         for id, verb, named, detail in self._rows(database, key_search.audit_scan(), partial(key_search.audit_rows, admin)):
             if verb.startswith("scheduled "):
                 digest = bytes.fromhex(detail.get("key_digest") or "")
-                found.append((target.key_in_digest(digest), Mention("audit", (id, "scheduled"))))
+                mentions.append((target.key_in_digest(digest), Mention("audit", (id, "scheduled"))))
             elif target.topic in (None, detail.get("topic", target.topic)):
-                found.append((target.key_in_audit(named), Mention("audit", (id, "keys"))))
-        for key, mention in dict.fromkeys(found):
+                mentions.append((target.key_in_audit(named), Mention("audit", (id, "keys"))))
+        for key, mention in dict.fromkeys(mentions):
             if key is not None:
                 self.seen.add(key)
                 self._survey.mentions.append((database, mention))
 
     def _search_replies(self) -> None:
-        """Replies have no key. Those that only tell a caller of the erasure have no content."""
+        """Finds the replies to the keys' requests by request id, since replies have no key. Skips replies that only notify a
+        caller of the erasure, which have no content."""
 
         def is_reply(record: Record, _: str) -> bool:
             headers = {name: value.decode(errors="replace") for name, value in record.headers}
-            is_ours = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
-            return is_ours and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
+            is_for_key = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
+            return is_for_key and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
 
         wanted = Wanted((), REQUEST_ID.encode(), REQUEST_ID)
         before = len(self._survey.rows)
@@ -453,7 +484,7 @@ class KeySearch:
 
     def _search_by_name(self, database: Database) -> None:
         admin = database.store.admin
-        named = {one.id for one in self._survey.unhandled}
+        named = {message.id for message in self._survey.unhandled}
         for names in chunks(self._survey.names):
             counts = database.ask(erased_rows.count_results(admin, list(self.consumers[database]), names))
             self._survey.results.update({(database.name, table): count for table, count in counts.items()})
@@ -465,14 +496,15 @@ class KeySearch:
 
 
 def _marker_of(target: Target) -> bytes:
-    """Returns the key if there is only one, and it looks the same inside JSON. The database can then leave most rows out."""
+    """Returns bytes that every matching row must contain, so that the database can skip most rows. That is the key, if there is
+    only one and JSON does not escape it; otherwise the result is empty."""
     key, *others = target.keys
     text = key.decode(errors="replace")
     return b"" if others or json.dumps(text, ensure_ascii=False)[1:-1].encode() != key else key
 
 
 def _record_of(event: EventRow) -> Record:
-    """Returns the record that a relay makes of the row. One that it cannot read has no headers here."""
+    """Returns the record that a relay would publish for the row. If the row is malformed, the record has no headers."""
     row = event.row
     try:
         headers = outgoing([row])[0].headers

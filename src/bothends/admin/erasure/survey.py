@@ -1,4 +1,4 @@
-"""Describes the keys to erase, and what a search has found of them."""
+"""Describes the keys to erase, and what a search has found for them."""
 
 from __future__ import annotations
 
@@ -30,11 +30,12 @@ K = TypeVar("K", bound=Hashable)
 State = Literal["unpublished", "scheduled", "unread", "parked", "dead", "running", "awaited"]
 _CHUNK = 500
 _AUDITED_MAX = 1_000
-"""The characters to which the target of an audit row is cut."""
+"""The maximum length, in characters, of the target of an audit row."""
 
 
 class Target:
-    """Keys, in one topic or with None in all. A message without a key counts under its id, as in ``bothends keys``."""
+    """The keys to erase, in one topic or, if ``topic`` is None, in all. A message without a key is matched by its id, as in
+    ``bothends keys``."""
 
     def __init__(self, keys: Iterable[bytes], topic: str | None = None) -> None:
         self.keys = dict.fromkeys(keys)
@@ -47,19 +48,20 @@ class Target:
         self._by_audited = {f"{word} {shown(key)} of "[:_AUDITED_MAX]: key for key in self.keys for word in ("key", "value")}
 
     def key_in_digest(self, digests: bytes | None) -> bytes | None:
-        """Returns one of the keys that these joined digests stand for, if any."""
+        """Returns a key to erase whose digest is among the concatenated ``digests``, or None."""
         for begin in range(0, len(digests or b""), self._full_digest_size):
             if digests and (key := self._by_digest.get(digests[begin : begin + self._digest_size])) is not None:
                 return key
         return None
 
     def key_in_audit(self, target: str) -> bytes | None:
-        """Returns the key that an audit row's target names, as in ``key 7 of shop.mail``, if it is one of these."""
-        beginnings = [target[: found.start() + len(" of ")] for found in re.finditer("(?= of )", target)]
-        return next((self._by_audited[one] for one in (*beginnings, target) if one in self._by_audited), None)
+        """Returns the key that an audit row's target names, as in ``key 7 of shop.mail``, if it is one of the keys to erase."""
+        beginnings = [target[: match.start() + len(" of ")] for match in re.finditer("(?= of )", target)]
+        return next((self._by_audited[beginning] for beginning in (*beginnings, target) if beginning in self._by_audited), None)
 
     def has_topic(self, record: Record) -> bool:
-        """The copy in a dead-letter topic also counts for the topic from which it came."""
+        """Returns whether the record is in the topic to erase from. A copy in a dead-letter topic also counts for its original
+        topic."""
         origin = dict(record.headers).get(dead_letter_topic.ORIGIN, b"").decode(errors="replace")
         return self.topic in (None, record.origin.topic, origin.rsplit(":", 2)[0])
 
@@ -67,17 +69,21 @@ class Target:
         return self.key_of(record, id) is not None and self.has_topic(record)
 
     def key_of(self, record: Record, id: str) -> bytes | None:
-        """Returns the record's key, or else its id, if that is one of these keys."""
+        """Returns the record's key, or its id if it has no key, provided that this is one of the keys to erase."""
         key = dict(record.headers).get(dead_letter_topic.KEY) if record.key is None else record.key
         key = id.encode(errors="replace") if key is None and id else key
         return key if key in self.keys else None
 
     def keys_of_step(self, instance: str, step: Step) -> list[bytes]:
-        """Returns those of the keys that the step's command or its undo has."""
+        """Returns the keys to erase that a saga step's command or undo command has."""
         keys = [
-            (message_id(instance, step.name, "do" if one is step.command else "undo") if one.key is None else one.key).encode()
-            for one in (step.command, step.undo)
-            if one is not None and self.topic in (None, one.topic)
+            (
+                message_id(instance, step.name, "do" if command is step.command else "undo")
+                if command.key is None
+                else command.key
+            ).encode()
+            for command in (step.command, step.undo)
+            if command is not None and self.topic in (None, command.topic)
         ]
         return [key for key in keys if key in self.keys]
 
@@ -90,7 +96,7 @@ def name_of(record: Record) -> Name:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Reader:
-    """A consumer that the application declares, and that has run."""
+    """A consumer that the application declares and that has run at least once, with its database and its stored record."""
 
     database: Database
     row: Recorded
@@ -101,7 +107,7 @@ class Reader:
         return read_envelope(self.declared, record if self.carried is None else self.carried.as_then(record))
 
     def arrival(self, record: Record) -> Arrival | None:
-        """Returns what the consumer makes of a record. None if it would ignore it."""
+        """Decodes a record as this consumer would. Returns None if the consumer would ignore it."""
         delivery = read(self.declared, record if self.carried is None else self.carried.as_then(record))
         if delivery.decoded is DecodeResult.IGNORE:
             return None
@@ -111,7 +117,7 @@ class Reader:
 
 
 class Arrival(NamedTuple):
-    """An event as one consumer knows it, or would know it."""
+    """An event as one consumer decodes it, whether or not the consumer has received it yet."""
 
     reader: Reader
     topic: str
@@ -121,7 +127,7 @@ class Arrival(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A row with the content of one message. Of a kept page there is one for each event."""
+    """A database row that holds the content of one message to erase. A page of kept events has one instance for each event."""
 
     database: Database
     table: str
@@ -133,7 +139,8 @@ class Row(NamedTuple):
 
 
 class Unhandled(NamedTuple):
-    """Something of the key that has not had its effect."""
+    """A message with a key to erase that has not taken effect yet: it is unpublished, unread, parked, dead, running or
+    awaited."""
 
     service: str
     state: State
@@ -141,9 +148,9 @@ class Unhandled(NamedTuple):
     id: str
     consumer: str | None = None
     stuck: str | None = None
-    """Why it cannot be given up now, and what to do."""
+    """Why the message cannot be discarded now, and what to do. None if it can."""
     key: str | None = None
-    """Which of the keys it belongs to, if a row or a record tells that."""
+    """The key that the message belongs to, if a row or a record shows that."""
 
 
 class TaskCall(NamedTuple):
@@ -157,25 +164,26 @@ class TaskCall(NamedTuple):
 
 @dataclass(slots=True)
 class Survey:
-    """All that the application's databases have of the key at one time."""
+    """Everything that one search has found for the keys to erase."""
 
     rows: list[Row] = field(default_factory=list)
     mentions: list[tuple[Database, Mention]] = field(default_factory=list)
     results: Counter[tuple[str, str]] = field(default_factory=Counter)
     """By service and table, the number of rows that have content under a message's id."""
     names: list[Name] = field(default_factory=list)
-    """The key's messages."""
+    """The source and id of each message with one of the keys."""
     replies: set[Name] = field(default_factory=set)
-    """The names of replies among ``rows``, which only their requests tie to the key."""
+    """The source and id of each reply among ``rows``. A reply is linked to a key only through its request."""
     unhandled: list[Unhandled] = field(default_factory=list)
     expected: list[Arrival] = field(default_factory=list)
-    """What consumers have not had, and must take for a duplicate once it is given up."""
+    """The events that consumers have not received. Once these are discarded, consumers must treat them as duplicates."""
     abandoned: list[Arrival] = field(default_factory=list)
-    """Parked and dead messages with a version, which their entities must pass."""
+    """Parked messages and dead letters with an entity version, which must be marked as handled."""
     awaited: list[Name] = field(default_factory=list)
-    """Requests whose callers wait."""
+    """Requests whose callers are still waiting for a reply."""
     calls: dict[str, TaskCall] = field(default_factory=dict)
-    """By id. These are only reported, since the same text may mean something else in them."""
+    """The matching task calls, by id. They are only reported, since the same text may mean something else in their
+    arguments."""
 
     def counts(self) -> Counter[tuple[str, str, str | None]]:
         """Returns the number of rows by service, table and topic."""

@@ -1,4 +1,5 @@
-"""Finds the records of keys at the brokers. They tie ids to a key after its rows are gone, and show what is unread."""
+"""Finds the brokers' records with the keys to erase. The records link message ids to a key after its rows are gone, and show
+what consumers have not read."""
 
 from __future__ import annotations
 
@@ -24,17 +25,18 @@ _GROUP = "bothends-reader"
 
 @dataclass(slots=True, eq=False)
 class TopicSearch:
-    """Reads one topic of one broker. Each further ``read`` takes only the records that have come since."""
+    """Searches one topic of one broker for the keys to erase. Each further ``read`` scans only the records that were added
+    since."""
 
     console: Console
     service: Service
     topic: str
     readers: Sequence[Reader]
     is_log: bool = False
-    """Whether it could be read. Queues cannot."""
+    """Whether the topic could be scanned as a log. Queues cannot."""
     is_missing: bool = False
     is_cut: bool = False
-    """Whether it has older records than those that were read."""
+    """Whether the topic has older records than those that were scanned."""
     error: str | None = None
     has_key: bool = False
     _arrivals: list[tuple[RecordPosition, Arrival]] = field(default_factory=list)
@@ -48,11 +50,12 @@ class TopicSearch:
         target: Target,
         calls: CallSearch,
         newest: int,
-        found: Callable[[Record, Iterable[Name], bytes | None], None],
+        on_match: Callable[[Record, Iterable[Name], bytes | None], None],
         advance: Callable[[], object],
     ) -> list[Arrival]:
-        """Calls ``found`` with each new record of a key, its names, and the key that a consumer's format gives it.
-        Returns what consumers' positions have not passed."""
+        """Scans the topic's new records. Calls ``on_match`` for each record with a key to erase, passing the record, its
+        (source, id) pairs, and the key that a consumer's format derives. Returns the matching events that consumers have not
+        read yet."""
         try:
             broker = self.console.answering_broker(self.service)
             if broker.features.positions and queue_of(self.topic) is None:
@@ -62,9 +65,11 @@ class TopicSearch:
                         plain = unpacked(record)
                         names, key = self._note_record(target, plain)
                         if names:
-                            found(record, names, key)
+                            on_match(record, names, key)
                         elif (call := calls.in_record(plain)) is not None:
-                            self._calls += [(record.origin, it, call) for one in self.readers if (it := one.arrival(plain))]
+                            self._calls += [
+                                (record.origin, arrival, call) for reader in self.readers if (arrival := reader.arrival(plain))
+                            ]
                     advance()
                 self.is_log = True
             self.error = None
@@ -75,7 +80,8 @@ class TopicSearch:
             return []
 
     def _new_pages(self, broker: Broker, newest: int) -> Iterable[list[Record]]:
-        """Begins ``newest`` records before the end, or earlier if a consumer has yet to read those."""
+        """Yields the pages of records that have not been scanned. The first scan begins ``newest`` records before the end of
+        each partition, or earlier if a consumer has unread records there."""
         lags = broker.lag(_GROUP, [self.topic])
         is_long = any(lag.partition not in self._read_until and lag.back(lag.high, newest) > lag.low for lag in lags)
         positions = self._read_positions(self.readers if is_long else ())
@@ -89,17 +95,21 @@ class TopicSearch:
                 self._read_until[lag.partition] = page[-1].origin.offset + 1
 
     def _note_record(self, target: Target, record: Record) -> tuple[Collection[Name], bytes | None]:
-        """Returns the names of a record of a key, and none of any other. A consumer's format may give it a key and an id."""
+        """Returns the (source, id) pairs of a record with a key to erase, or none for any other record. Also returns the key if
+        a consumer's format derives it; a format may also derive another id."""
         name = name_of(record)
-        is_ours = target.has(record, name[1])
-        names = {name} if is_ours else set()
+        is_match = target.has(record, name[1])
+        names = {name} if is_match else set()
         key = None
         for reader in self.readers:
-            if not is_ours:
+            if not is_match:
                 message = reader.declared.format and target.has_topic(record) and reader.envelope(record).message
-                if not message or (its := message.id.encode() if message.key is None else message.key) not in target.keys:
+                if (
+                    not message
+                    or (message_key := message.id.encode() if message.key is None else message.key) not in target.keys
+                ):
                     continue
-                key = its
+                key = message_key
                 names.add((message.source, message.id))
             if (arrival := reader.arrival(record)) is not None:
                 names.add(arrival.name)
@@ -116,10 +126,12 @@ class TopicSearch:
         }
 
     def _find_unread(self) -> list[Arrival]:
-        positions = self._read_positions({one.reader for _, one in self._arrivals} | {one.reader for _, one, _ in self._calls})
+        positions = self._read_positions(
+            {arrival.reader for _, arrival in self._arrivals} | {arrival.reader for _, arrival, _ in self._calls}
+        )
 
         def is_unread(origin: RecordPosition, arrival: Arrival) -> bool:
             return origin.offset >= positions.get((arrival.reader, origin.partition), -1)
 
-        self.unread_calls = [(one, call) for origin, one, call in self._calls if is_unread(origin, one)]
-        return [one for origin, one in self._arrivals if is_unread(origin, one)]
+        self.unread_calls = [(arrival, call) for origin, arrival, call in self._calls if is_unread(origin, arrival)]
+        return [arrival for origin, arrival in self._arrivals if is_unread(origin, arrival)]
