@@ -31,5 +31,5 @@ def open_broker(url: str, **options: Any) -> Broker:
 def _is_installed(module: str) -> bool:
     try:
         return importlib.util.find_spec(module) is not None
-    except ModuleNotFoundError:  # of the package that would have it
+    except ModuleNotFoundError:  # the parent package is missing too
         return False

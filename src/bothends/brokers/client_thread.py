@@ -26,8 +26,11 @@ T = TypeVar("T")
 
 
 class ClientThreads(Generic[C]):
-    """One thread at a time may use this. A thread is started only when all others are busy. Each is a daemon, so that a long
-    poll does not delay the end of the process. ``wake`` is called after each call, on its thread."""
+    """A thread pool in which each thread has its own broker client. Only one thread at a time may use the pool.
+
+    A thread is started only when all others are busy. The threads are daemons, so that a long poll does not delay the end of
+    the process. ``wake`` is called after each call, on the thread that ran it.
+    """
 
     def __init__(self, connect: Callable[[], C], most: int, name: str, wake: Callable[[], None]) -> None:
         self._connect, self._most, self._name, self._wake = connect, most, name, wake
@@ -36,12 +39,13 @@ class ClientThreads(Generic[C]):
         self._running: list[Future[Any]] = []
 
     def free(self) -> int:
-        """Returns how many more calls would begin at once."""
+        """Returns how many more calls could start now without waiting for a thread."""
         self._running = [future for future in self._running if not future.done()]
         return max(0, self._most - len(self._running))
 
     def submit(self, call: Callable[[C], T]) -> Future[T]:
-        """Calls ``call`` with a client. An error of connecting is the call's error, and the next call connects again."""
+        """Schedules ``call(client)`` on a pool thread. If connecting fails, the future gets that error, and the next call
+        connects again."""
         future: Future[T] = Future()
         if self.free() and len(self._running) >= len(self._threads):
             self._threads.append(

@@ -348,16 +348,17 @@ class Broker(Protocol):
 
 @runtime_checkable
 class SubscribesByTopic(Protocol):
-    """A broker whose groups share the partitions of each topic evenly only if they are asked to."""
+    """A broker whose consumer groups can balance the partitions of each topic separately, if the subscriber asks for that."""
 
     def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> Subscription:
-        """As ``Broker.subscribe``. ``usual`` is the topic that has most records."""
+        """Subscribes like ``Broker.subscribe``, but spreads each topic's partitions evenly over the group's members. ``usual``
+        is the topic that has the most records."""
         ...
 
 
 @runtime_checkable
 class Expires(Protocol):
-    """A broker that has no process of its own to remove old records. Each purge does that for it."""
+    """A broker that has no process of its own to remove old records. Each purge calls its ``expire`` instead."""
 
     def expire(self, keep_going: Callable[[], bool]) -> None:
         """Removes the expired records of all topics, in short steps while ``keep_going()``. Any thread may call it. Raises
@@ -367,15 +368,17 @@ class Expires(Protocol):
 
 @runtime_checkable
 class KeepsUnread(Protocol):
-    """A broker that removes no record before every group has read it. So its ``window`` has no limit."""
+    """A broker that removes no record before every consumer group has read it. Its ``window`` therefore has no limit."""
 
     def keeps_read_s(self) -> float | None:
-        """Returns the age in seconds from which it removes those that are read. None: never."""
+        """Returns the age in seconds at which the broker removes records that every group has read, or None if it never
+        does."""
         ...
 
 
 def expire(broker: object, keep_going: Callable[[], bool] = lambda: True) -> None:
-    """Removes the expired records of a broker that ``Expires``. Any other one does that by itself."""
+    """Removes the expired records of a broker that implements ``ExpiresRecordsOnRequest``. Does nothing for other brokers,
+    which remove them by themselves."""
     if isinstance(broker, Expires):
         broker.expire(keep_going)
 

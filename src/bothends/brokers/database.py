@@ -45,29 +45,33 @@ _log = logs.get("brokers")
 _RETENTION = "retention_days"
 _KEEP_MAX_S = 36_500 * 86_400
 _TOGETHER, _TOGETHER_BYTES = 5_000, 8 * 1024 * 1024
-"""Records and bytes of one transaction."""
+"""The most records and bytes that one append transaction takes."""
 _READ_MAX = 10_000
 _NAMED = 8
-"""Partitions that an error names."""
+"""The most partitions that an error message lists."""
 _EXPIRE_EVERY_S = 60.0
 
 
 @dataclass(slots=True)
 class Confirmed:
-    """Remembers how far the server has confirmed records to this process, to tell whether a failover has lost any."""
+    """Remembers up to which offsets the server has confirmed this process's appends, to detect records that a failover has
+    lost."""
 
     history: str = ""
     ends: dict[Partition, tuple[str, int]] = field(default_factory=dict)
-    """The topic's id, and the offset behind the last confirmed record."""
+    """For each partition, the topic's id and the offset after the last confirmed record."""
     latest: Receipt | None = None
     shared_fates: set[bool] = field(default_factory=set)
-    """For the outboxes that this process publishes: whether they are in the broker's database."""
+    """For each outbox that this process publishes, whether it is in the broker's database."""
 
 
 class DatabaseRecords:
-    """Implements ``log.Records``, ``LooksUpMany``, ``Wakes`` and ``ReadsTogether``, for one thread at a time. It appends on
-    ``tables``, which are its own, and borrows one of the ``readers`` for all else. With ``writes``, ``ping`` asks whether the
-    server takes events."""
+    """Reads and writes the topics that are stored in PostgreSQL, for one thread at a time. Implements ``RecordLog``,
+    ``SupportsBulkLookup``, ``SupportsIdleWait`` and ``SupportsSharedPolling``.
+
+    Appends use the object's own connection, ``tables``. Everything else borrows a connection from ``readers``. With ``writes``,
+    ``ping`` also checks that the server accepts events.
+    """
 
     def __init__(
         self,
@@ -84,7 +88,7 @@ class DatabaseRecords:
         self._keep_s, self._confirmed, self._writes = keep_s, confirmed, writes
         self._turn = 0
         self.quiet: Quiet | None = None
-        """Is set once this object serves a subscription."""
+        """The partitions that were read to their end. It is set once this object serves a subscription."""
         self._expire_at = 0.0
 
     def _lent(self, timeout_s: float | None = None) -> AbstractContextManager[LogTables]:
@@ -104,14 +108,15 @@ class DatabaseRecords:
 
     def topic(self, name: str) -> Topic | None:
         with self._lent() as tables:
-            return Topic(*found) if (found := tables.topic(name)) else None
+            return Topic(*row) if (row := tables.topic(name)) else None
 
     def topics(self, names: Collection[str]) -> dict[str, Topic]:
-        found = self._listener.look(self, names)
-        return {name: Topic(*found[name][:3]) for name in names if name in found}
+        existing = self._listener.look(self, names)
+        return {name: Topic(*existing[name][:3]) for name in names if name in existing}
 
     def create(self, topic: str, partitions: int) -> bool:
-        """Needs no write if the topic exists, so that workers also start on a server that takes none."""
+        """Creates the topic, and returns False if it exists already. An existing topic needs no write, so that workers also
+        start on a server that accepts none."""
         with self._lent() as tables:
             try:
                 tables.upgrade()
@@ -128,26 +133,35 @@ class DatabaseRecords:
     # Writing
 
     def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
+        # Only the sizes are checked here. A missing topic shows up as an error of the append below.
         if failures := refusals(records, lambda _: True):
             return failures
         if records:
-            self._expire_if_due()  # first, since it makes room on a full disk
+            # Remove expired records before appending. On a full disk the append raises, so an expiry that came after it would
+            # never run and free space.
+            self._expire_if_due()
         try:
-            for rows in self._in_parts(records):
+            # Each part is a transaction of its own. If a later part fails, the earlier ones stay in the log, but no record of
+            # this call is reported as confirmed. Sending them again adds duplicates and loses nothing.
+            for rows in self._split_into_transactions(records):
                 self._note(self._tables.append(rows))
         except TopicUnusable as error:
             return refused_topics(records, {error.topic}, error)
         except PublishError as error:
             if error.reason != "no_tables":
                 raise
+            # The tables are created together with the first topic. Without them, every topic of the batch is missing.
             return refusals(records, lambda _: False)
         return {}
 
-    def _in_parts(self, records: Sequence[Outgoing]) -> Iterator[list[LogRow]]:
+    def _split_into_transactions(self, records: Sequence[Outgoing]) -> Iterator[list[LogRow]]:
         rows: list[LogRow] = []
         size = 0
         for topic, key, value, headers in records:
-            self._turn += key is None
+            # Records without a key go to the partitions in turn. The others go by the hash of their key, so that
+            # the records of one key stay in one partition, in order.
+            if key is None:
+                self._turn += 1
             rows.append(row := LogRow(topic, self._turn if key is None else zlib.crc32(key), key, value, pack_headers(headers)))
             size += len(key or b"") + len(value or b"") + len(row.headers)
             if len(rows) >= _TOGETHER or size >= _TOGETHER_BYTES:
@@ -157,20 +171,26 @@ class DatabaseRecords:
             yield rows
 
     def _note(self, appended: Appended) -> None:
-        """Raises ConfigError, once, if a failover has lost confirmed records that no outbox will publish again: a consumer that
-        had not read them cannot know."""
+        """Records the offsets that an append has confirmed. Raises ConfigError, once, if a failover has lost records that were
+        confirmed earlier and that no outbox will publish again. A consumer that had not read them yet cannot notice the
+        loss."""
         for topic in appended.leapt:
             _log.warning("broker_failed_over", topic=topic, effect="its latest records are lost if the standby was behind")
         confirmed, lost = self._confirmed, []
+        # The history changes with each failover or restore. The new server may lack records that the old one confirmed, so
+        # check the remembered offsets before this append's offsets replace them.
         if confirmed.history != appended.history:
             lost = [
                 f"{topic}[{number}]"
                 for (topic, number), (log, end) in sorted(confirmed.ends.items())
                 if _since_failover(self._tables, Receipt(confirmed.history, topic, number, log, end)) == "lost"
             ]
+            # Forget the old offsets before raising below. Otherwise every later append would report the same loss.
             confirmed.history, confirmed.ends = appended.history, {}
         confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
         confirmed.latest = Receipt(appended.history, *appended.ends[-1])
+        # An outbox in the broker's own database is rolled back together with the topics, and publishes the lost records again.
+        # Any other outbox has them marked as published, so the operator must be told.
         if lost and confirmed.shared_fates != {True}:
             raise ConfigError(
                 f"a failover or a restore of the broker has lost confirmed records of {len(lost)} partitions "
@@ -185,9 +205,11 @@ class DatabaseRecords:
     def _expire_if_due(self) -> None:
         if (now := time.monotonic()) < self._expire_at:
             return
+        # Schedule the next expiry first, so that one that fails is not repeated with every append.
         self._expire_at = now + _EXPIRE_EVERY_S
         try:
             if _expire(self._tables):
+                # More records have expired than one step removes, so the next append continues.
                 self._expire_at = now
         except PublishError as error:  # publishing goes on; a purge meets the same error, and reports it
             _log.debug("old_records_kept", error=error)
@@ -213,8 +235,12 @@ class DatabaseRecords:
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
         if (quiet := self.quiet) is not None:
+            # An earlier read reached the end at this offset, and the listener has seen no append since. Skip the query.
             if quiet.ends.get(partition) == (log, offset):
                 return []
+            # Mark the read before sending the query. If a record is appended while the query runs, the listener removes the
+            # mark, and ``read_to_end`` below does nothing. Otherwise the partition would count as caught up although the query
+            # had missed that record.
             quiet.reading(partition)
         with self._lent() as tables:
             page = tables.read(*partition, offset, min(max_records, _READ_MAX))
@@ -228,17 +254,21 @@ class DatabaseRecords:
             with self._lent() as tables:
                 read = tables.pages([(*partition, offset, count) for (partition, offset, _), count in wanted.items()])
         except TopicUnusable as error:
+            # One unusable topic fails the whole statement. Only its partitions get None, which makes their subscriptions poll
+            # separately and report the error. The other partitions are left out, and are read in the next round.
             return dict.fromkeys([place for place in wanted if place[0].topic == error.topic] or wanted)
-        except Exception as error:  # each subscription reads alone next, and reports the error if it lasts
+        except Exception as error:  # Each subscription then polls separately and reports a lasting error.
             _log.debug("shared_read_failed", error=error)
             return dict.fromkeys(wanted)
-        found: dict[Place, Page | None] = {}
+        pages: dict[Place, Page | None] = {}
+        # ``read`` may be shorter than ``wanted``: the database leaves out the remaining pages once its answer is large.
         for place, page in zip(wanted, read, strict=False):
             try:
-                found[place] = _page_of(*place, page, has_rows=True)
+                pages[place] = _page_of(*place, page, has_rows=True)
             except PositionLost:
-                found[place] = None
-        return found
+                # The subscription's own poll reads this partition again and handles the error there.
+                pages[place] = None
+        return pages
 
     def is_watching(self) -> bool:
         return self._listener.error is None
@@ -246,9 +276,12 @@ class DatabaseRecords:
     def version(self) -> int:
         if self.quiet is None:
             self.quiet = self._listener.add()
+        # A poll calls this before it reads its partitions. A notification that arrives during those reads sets the event again,
+        # and ``wait`` returns at once. Clearing the event after the reads would lose that wake-up.
         self.quiet.news.clear()
         self._listener.check()
-        return 0  # ``wait`` knows from the listener whether something is new
+        # ``wait`` ignores the version, and waits for the listener's event instead.
+        return 0
 
     def wait(self, version: int, timeout_s: float) -> None:
         if self.quiet is not None:
@@ -268,8 +301,8 @@ class DatabaseRecords:
 
     def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
         with self._lent() as tables:
-            found = tables.owners({group: json.dumps(database) for group, database in groups.items()})
-        return {group: _read_owner(group, owner) for group, owner in found.items()}
+            stored_owners = tables.owners({group: json.dumps(database) for group, database in groups.items()})
+        return {group: _read_owner(group, owner) for group, owner in stored_owners.items()}
 
     def disown(self, group: str) -> None:
         with self._lent() as tables:
@@ -288,9 +321,12 @@ def _read_owner(group: str, note: str) -> DatabaseId:
 
 
 def _since_failover(tables: LogTables, receipt: Receipt) -> Fate:
+    """Returns whether the record of ``receipt`` has survived a failover. A deleted or recreated topic gives ``no_failover``."""
     page = tables.read(receipt.topic, receipt.partition, receipt.end, 0)
     if page is None or page.log != receipt.log:
         return "no_failover"
+    # The first append after a failover jumps to a much higher offset. Before that append, a lost record lies beyond the
+    # partition's end. After it, the record lies in the skipped range.
     return "lost" if receipt.end > page.high or page.follows < receipt.end < page.starts else "kept"
 
 
@@ -298,14 +334,16 @@ def _expire(tables: LogTables) -> bool:
     try:
         tables.upgrade()
     except PublishError as error:
-        if error.reason == "refused":  # records expire from the earlier tables too
+        # The upgrade was refused, but old records must expire from the old tables too.
+        if error.reason == "refused":
             tables.expire()
         raise
     return tables.expire()
 
 
 def _headers(packed: bytes) -> Headers:
-    """Headers that another program has packed in its own way arrive as one, so that they stop no consumer."""
+    """Unpacks a record's headers. If another program has packed them in its own format, returns the raw bytes as a single
+    header, so that the record does not stop the consumer."""
     try:
         return unpack_headers(packed)
     except (msgspec.DecodeError, UnicodeError, RecursionError):
@@ -313,14 +351,16 @@ def _headers(packed: bytes) -> Headers:
 
 
 def _page_of(partition: Partition, offset: int, log: str | None, page: LogPage | None, *, has_rows: bool) -> Page:
-    """Checks what was read from ``offset`` on, and raises PositionLost. A topic that is gone, or has another id than ``log``,
-    ends at ``offset``. ``has_rows`` says whether any record was asked for."""
+    """Turns the rows that were read from ``offset`` on into a page of records. Raises PositionLost if the partition does not
+    have that offset. If the topic is gone, or its id is not ``log``, the page is empty and ends at ``offset``. ``has_rows``
+    says whether the read asked for any records."""
     if page is None or log not in (None, page.log):
         return Page([], offset)
     topic, number = partition
     if not page.low <= offset <= page.high:
         raise PositionLost(topic, number, position=offset, low=page.low, high=page.high)
-    rows = _unbroken(partition, offset, page) if log is not None and has_rows else page.rows
+    # Only subscriptions pass ``log``, and they must not skip a missing record unnoticed. Other readers get the rows that exist.
+    rows = _contiguous_rows(partition, offset, page) if log is not None and has_rows else page.rows
     records = [
         Record(position_of((topic, number, at)), key, value, _headers(headers), at_ms, page.log)
         for at, at_ms, key, value, headers in rows
@@ -328,13 +368,18 @@ def _page_of(partition: Partition, offset: int, log: str | None, page: LogPage |
     return Page(records, page.high)
 
 
-def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[int, int, bytes | None, bytes | None, bytes]]:
+def _contiguous_rows(
+    partition: Partition, offset: int, page: LogPage
+) -> list[tuple[int, int, bytes | None, bytes | None, bytes]]:
     """Returns the rows that follow ``offset`` without a gap. Raises PositionLost if the very next record is missing."""
     topic, number = partition
+    # Offsets jump from ``follows`` to ``starts`` after a failover. A position between the two means that this consumer has read
+    # records on the old server that the new one never got.
     if page.follows < offset < page.starts:
         resume, what = page.follows, f"a failover or a restore has lost the records from {page.follows} on, which were read"
     else:
         first = max(offset, page.starts)
+        # Deliver only the rows before the first gap. The next read then begins at the gap, and reports it below.
         rows = [row for index, row in enumerate(page.rows) if row[0] == first + index]
         if rows or offset == page.high:
             return rows
@@ -351,8 +396,12 @@ def _unbroken(partition: Partition, offset: int, page: LogPage) -> list[tuple[in
 
 
 class DatabaseBroker(RecordsBroker):
-    """Implements ``Broker``, ``Expires`` and ``GivesReceipts`` for PostgreSQL. The module's text describes the URL. All
-    users of one object, and of those that ``grouped`` returns, share its listener, its readers and its poller."""
+    """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest`` and ``GivesReceipts``.
+    The module's docstring describes the URL.
+
+    All users of one broker object, and of the copies that ``grouped`` returns, share its listener, its read connections and its
+    poller.
+    """
 
     _may_share_database = True
 
@@ -360,14 +409,14 @@ class DatabaseBroker(RecordsBroker):
         super().__init__(url)
         query = parts_of(url)[3]
         pairs = [pair.partition("=") for pair in query.split("&")]  # not decoded: libpq takes no + for a space
-        given = {name: value for name, _, value in pairs if name == _RETENTION} | options
-        self._keep_s = keep_s_of(given, url)
+        settings = {name: value for name, _, value in pairs if name == _RETENTION} | options
+        self._keep_s = keep_s_of(settings, url)
         if (self._keep_s or 0) > _KEEP_MAX_S:
             raise ConfigError(f"{mask(url)}: {_RETENTION} is at most 36500; 0 keeps records for ever")
-        if given:
-            raise ConfigError(f"{mask(url)} has no option {min(given)!r}; write libpq's parameters into the URL")
-        kept = "&".join("".join(pair) for pair in pairs if pair[0] != _RETENTION)
-        self._database = open_store((url.removesuffix(query) + kept).removesuffix("?"))
+        if settings:
+            raise ConfigError(f"{mask(url)} has no option {min(settings)!r}; write libpq's parameters into the URL")
+        libpq_query = "&".join("".join(pair) for pair in pairs if pair[0] != _RETENTION)
+        self._database = open_store((url.removesuffix(query) + libpq_query).removesuffix("?"))
         self._confirmed = Confirmed()
         self._open_tables = partial(self._database.log_tables, time_left)
         self._readers = Readers(self._open_tables, self._database.url)
@@ -391,12 +440,12 @@ class DatabaseBroker(RecordsBroker):
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
         with self._using:
-            found = super().lag(group, topics)
-            wide = {lag.topic for lag in found if lag.high - lag.low >= LEAP_MIN}
-            leaps = [(topic, *leap) for topic in wide for leap in cast(DatabaseRecords, self._records).leaps(topic)]
-        # A leap behind ``high`` has come since that was read.
+            lags = super().lag(group, topics)
+            may_have_gaps = {lag.topic for lag in lags if lag.high - lag.low >= LEAP_MIN}
+            leaps = [(topic, *leap) for topic in may_have_gaps for leap in cast(DatabaseRecords, self._records).leaps(topic)]
+        # A failover may have added a gap between the two queries. Such a gap lies beyond ``high``, so it is left out.
         return [
-            lag._replace(gaps=tuple(leap[2:] for leap in leaps if leap[:2] == lag[:2] and leap[3] < lag.high)) for lag in found
+            lag._replace(gaps=tuple(leap[2:] for leap in leaps if leap[:2] == lag[:2] and leap[3] < lag.high)) for lag in lags
         ]
 
     def expire(self, keep_going: Callable[[], bool]) -> None:

@@ -1,8 +1,9 @@
-"""Tells the subscriptions of a process which partitions of a database that serves as a broker have news.
+"""Notifies a process's subscriptions of new records in the partitions of the PostgreSQL broker.
 
-A partition that was read to its end is quiet, and is not read again until a notification names it. One statement compares
-the ends of all quiet partitions, in case a notification was lost or a topic has changed. Where none can come, as behind a
-pooler, a cheap statement polls for what they would have said. If the role may not run that, the ends are compared as often.
+A partition that was read to its end is caught up, and is not read again until a notification names it. In case a notification
+was lost or a topic has changed, one statement periodically checks the end offsets of all caught-up partitions. Where
+notifications cannot arrive, as behind a connection pooler, a cheap statement polls for the same information. If the database
+role may not run that statement, the end offsets are checked at the polling rate instead.
 """
 
 from __future__ import annotations
@@ -26,16 +27,17 @@ __all__ = ["Listener"]
 _log = logs.get("brokers")
 
 _LOOK_ALL_S = 1.5
-"""Seconds between two looks at the ends while notifications come. The members' own look at their topics comes sooner, and
-counts."""
+"""Seconds between two checks of the end offsets while notifications arrive. The group members' own lookup of their topics is
+more frequent, and counts as such a check."""
 _POLL_MIN_S, _POLL_S = 0.01, 0.1
-"""Seconds between two polls without notifications: after one that found news, and at most."""
+"""Seconds between two polls when there are no notifications: after a poll that found new records, and the maximum."""
 _TURN_S = 0.1
 """Seconds within which the thread notices that its last subscription is gone."""
 
 
 class Listener:
-    """Has a thread, and a connection that listens, while it has subscriptions."""
+    """Wakes subscriptions when records are appended to their partitions. While it has subscriptions, it runs one thread with a
+    connection that listens for PostgreSQL notifications."""
 
     def __init__(self, open_tables: Callable[[], LogTables], readers: Readers) -> None:
         self._open_tables, self._readers = open_tables, readers
@@ -43,14 +45,14 @@ class Listener:
         self._all: list[Quiet] = []
         self._runs = False
         self.error: Exception | None = None
-        """That of the thread's latest look."""
+        """The error of the thread's latest iteration, or None once a check has succeeded again."""
         self._unusable: dict[str, str | None] = {}
-        """Topics whose ends cannot be read, with their ids. Their partitions count as changed at each look."""
+        """Topics whose end offsets cannot be read, with their ids. Their partitions count as changed at each check."""
         self._looked_at = self._listen_at = -math.inf
         self._mark: str | None = None
-        """Is set while ``news_since`` takes the place of notifications."""
+        """The cursor for ``news_since``. It is set while polling replaces notifications."""
         self._mark_at = -math.inf
-        """When a first mark is asked for again."""
+        """The earliest time at which the thread asks for a first cursor again."""
         self._pause_s = _POLL_S
         self._refused = False
 
@@ -67,47 +69,55 @@ class Listener:
             self._all.remove(quiet)
 
     def check(self) -> None:
-        """Raises the error of the thread's latest look. In an outage the thread alone tries again, for all subscriptions."""
+        """Raises the listener thread's current error, if there is one. During an outage only that thread retries, on behalf of
+        all subscriptions."""
         if isinstance(error := self.error, PublishError):
             raise PublishError(str(error), blame=error.blame, reason=error.reason) from error
         if error is not None:
             raise copy.copy(error) from error
 
     def look(self, user: object, names: Collection[str] = ()) -> dict[str, TopicEnds]:
-        """Compares the ends of all quiet partitions, with a connection that is lent to ``user``. Returns their topics and
-        those in ``names``, if they exist."""
+        """Checks the end offsets of all caught-up partitions, and wakes the subscriptions whose partitions have changed.
+        Returns the topics of those partitions and the topics in ``names``, if they exist. The connection is borrowed for
+        ``user``."""
         began = time.monotonic()
         with self._lock:
+            # Copy the known ends before the query. An end that a subscription reached during the query could be newer than the
+            # answer, and would look like a change. Partitions that are being read have no end yet, and are skipped.
             before = [(quiet, partition, end) for quiet in self._all for partition, end in quiet.ends.items() if end]
-        found = self._ends(user, names, {partition.topic for _, partition, _ in before})
-        changed = [(quiet, partition) for quiet, partition, end in before if _end_of(found, partition) != end]
+        topics = self._ends(user, names, {partition.topic for _, partition, _ in before})
+        changed = [(quiet, partition) for quiet, partition, end in before if _end_of(topics, partition) != end]
         self._wake(changed)
         self._looked_at = began
+        # Unusable topics count as changed every time. If they counted as new records, polling would never slow down.
         self._adapt_pause(has_news=any(partition.topic not in self._unusable for _, partition in changed))
-        return found
+        return topics
 
     def _adapt_pause(self, *, has_news: bool) -> None:
         self._pause_s = _POLL_MIN_S if has_news else min(2 * self._pause_s, _POLL_S)
 
     def _ends(self, user: object, names: Collection[str], watched: set[str]) -> dict[str, TopicEnds]:
-        """A topic whose table is gone fails the statement, so it is left out until it is made anew."""
+        """Reads the topics in ``names`` and ``watched``, with the end offsets of the watched ones. A topic whose table is gone
+        would fail the whole statement, so its ends are left out until the topic is created again."""
         unusable = dict(self._unusable)
         with self._readers.lent(user) as tables:
             while True:
                 try:
-                    found = tables.topics(sorted(watched.union(names)), with_ends=watched - unusable.keys())
+                    topics = tables.topics(sorted(watched.union(names)), with_ends=watched - unusable.keys())
                     break
                 except TopicUnusable as error:
                     if error.topic in unusable:
                         raise
                     unusable[error.topic] = None
         self._unusable = {
-            name: found[name].log for name, log in unusable.items() if name in found and log in (None, found[name].log)
+            name: topics[name].log for name, log in unusable.items() if name in topics and log in (None, topics[name].log)
         }
-        return found
+        return topics
 
     def _wake(self, changed: Collection[tuple[Quiet, Partition]]) -> None:
         with self._lock:
+            # The value is None while a read is running. That entry is removed too: the read may have missed the new record, and
+            # must not mark the partition as caught up when it ends.
             woken = {quiet for quiet, partition in changed if quiet.ends.pop(partition, False) is not False}
         for quiet in woken:
             quiet.wake()
@@ -131,19 +141,24 @@ class Listener:
                 try:
                     self._turn(tables)
                 except Exception as error:
-                    tables.close()  # its place at the server may be the one that a reader lacks
+                    # Close the listening connection. If the server is at its connection limit, a reader may need this slot.
+                    tables.close()
                     self.error, self._looked_at, self._listen_at = error, -math.inf, -math.inf
+                    # Wake all subscriptions after setting the error, so that their next poll meets it in ``check``. Otherwise
+                    # they would go on waiting for notifications that cannot arrive.
                     self._wake_all()
                     time.sleep(_POLL_S)
             tables.close()
             self._readers.release(self)
             with self._lock:
-                if not self._all:  # else one has come meanwhile
+                # A subscription that was added during the clean-up above saw ``_runs`` set and started no thread. In that case
+                # this thread must go on.
+                if not self._all:
                     self._runs, self.error = False, None
                     return
 
     def _turn(self, tables: LogTables) -> None:
-        if self.error is not None or time.monotonic() >= self._look_at(tables):
+        if self.error is not None or time.monotonic() >= self._next_check_at(tables):
             self.look(self)
             self.error = None
         if not tables.listens and time.monotonic() >= self._listen_at:
@@ -151,53 +166,59 @@ class Listener:
         self._readers.close_surplus()
         if not tables.listens:
             self._poll()
-            wait_s = self._pause_s if self._mark else min(_TURN_S, self._look_at(tables) - time.monotonic())
+            wait_s = self._pause_s if self._mark else min(_TURN_S, self._next_check_at(tables) - time.monotonic())
             time.sleep(max(wait_s, _POLL_MIN_S))
             return
         self._mark = None
         try:
-            self._pass_on(tables.news(max(0.0, min(_TURN_S, self._look_at(tables) - time.monotonic()))))
+            self._wake_for_appends(tables.news(max(0.0, min(_TURN_S, self._next_check_at(tables) - time.monotonic()))))
         except PublishError as error:
             _log.debug("broker_listener_lost", error=error)
+            # Notifications may have been lost with the connection. Check the end offsets at once, and listen again shortly.
             self._looked_at, self._listen_at = -math.inf, time.monotonic() + _POLL_S
 
     def _poll(self) -> None:
-        """Asks for the news that notifications would have brought. After an error the next look reports what is wrong."""
+        """Polls for the appends that notifications would have reported. An error is only logged here, and the next check of the
+        end offsets reports the problem."""
         mark, self._mark = self._mark, None
         if mark is None and time.monotonic() < self._mark_at:
             return
         try:
             with self._readers.lent(self) as tables:
-                found = tables.news_since(mark)
+                appends = tables.news_since(mark)
         except PublishError as error:
             _log.debug("broker_listener_lost", error=error)
-            found = None
-        if found is None:
+            appends = None
+        if appends is None:
             self._mark_at = time.monotonic() + ASK_AGAIN_S
         elif mark is None:
-            self._mark = found[0]
-            self._wake_all()  # nobody has heard what was appended before
+            self._mark = appends[0]
+            # The first cursor covers only later appends. All subscriptions read once more, to find the earlier ones.
+            self._wake_all()
         else:
-            self._mark = found[0]
-            self._adapt_pause(has_news=self._pass_on(found[1]))
+            self._mark = appends[0]
+            self._adapt_pause(has_news=self._wake_for_appends(appends[1]))
 
-    def _pass_on(self, news: Collection[tuple[str, int]]) -> bool:
-        """Returns whether the news concern a subscription."""
-        if not (heard := {Partition(*one) for one in news}):
+    def _wake_for_appends(self, news: Collection[tuple[str, int]]) -> bool:
+        """Wakes the subscriptions that wait for one of the partitions in ``news``. Returns whether there were any."""
+        if not (appended := {Partition(*pair) for pair in news}):
             return False
         with self._lock:
-            changed = [(quiet, partition) for quiet in self._all for partition in heard.intersection(quiet.ends)]
+            changed = [(quiet, partition) for quiet in self._all for partition in appended.intersection(quiet.ends)]
         self._wake(changed)
         return bool(changed)
 
-    def _look_at(self, tables: LogTables) -> float:
+    def _next_check_at(self, tables: LogTables) -> float:
         return self._looked_at + (_LOOK_ALL_S if tables.listens or self._mark else self._pause_s)
 
     def _listen(self, tables: LogTables) -> None:
         try:
             if tables.listen():
-                self._wake_all()  # nobody has heard what was appended before
+                # Records that were appended before LISTEN took effect sent no notification to this connection. All
+                # subscriptions read once more, to find them.
+                self._wake_all()
             else:
+                # Notifications cannot arrive on this connection, as behind a pooler. Close it, and poll instead.
                 tables.close()
                 self._listen_at = math.inf
             self._refused = False
@@ -209,5 +230,5 @@ class Listener:
 
 
 def _end_of(topics: dict[str, TopicEnds], partition: Partition) -> tuple[str, int] | None:
-    found = topics.get(partition.topic)
-    return (found.log, found.highs[partition.number]) if found and partition.number < len(found.highs) else None
+    topic = topics.get(partition.topic)
+    return (topic.log, topic.highs[partition.number]) if topic and partition.number < len(topic.highs) else None

@@ -1,4 +1,4 @@
-"""Lends the connections on which a process reads a database that serves as a broker: one, and a second while that is busy."""
+"""Pools the connections on which a process reads the PostgreSQL broker: one, and a second while the first is busy."""
 
 from __future__ import annotations
 
@@ -23,13 +23,14 @@ _log = logs.get("brokers")
 _MOST = 2
 _WAIT_S = 5.0
 _SECOND_AFTER_S = 0.02
-"""Seconds that a poll waits before it opens the second connection, which takes longer than most statements."""
+"""Seconds that a poll waits for the first connection before it opens a second. Opening takes longer than most statements."""
 _PATIENCE = 50
-"""Other borrowers wait so many times as long. They delay no record, and they also meet in a process that is idle."""
+"""Borrowers that are not polling wait this many times longer. Their wait delays no record, and they also collide in an idle
+process."""
 _SURPLUS_S = 5.0
 """Seconds after which the second connection is closed if nobody has needed it."""
 ASK_AGAIN_S = 10.0
-"""Seconds until a connection that the process can do without is asked for again, after the server has refused it."""
+"""Seconds before an optional connection is tried again, after the server has refused it."""
 
 
 @dataclass(eq=False, slots=True)
@@ -39,8 +40,9 @@ class _Waiter:
 
 
 class Readers:
-    """Serves borrowers in the order in which they came. None may wait for anything but the server while it has a connection.
-    The connections are closed when their last user is gone."""
+    """A pool of at most two connections for reading the broker's database. Borrowers are served in order of arrival, and must
+    not wait for anything but the server while they hold a connection. The connections are closed when their last user is
+    gone."""
 
     def __init__(self, open_tables: Callable[[], LogTables], url: str) -> None:
         self._open_tables, self._url = open_tables, url
@@ -50,14 +52,16 @@ class Readers:
         """Connections that are idle, lent or being opened."""
         self._to_close: set[LogTables] = set()
         self._idle: list[tuple[LogTables, float]] = []
-        """Each with the time of its return. The last one is lent first, so that the other can end."""
+        """Idle connections, each with the time when it was returned. The latest is lent first, so that the other can time
+        out."""
         self._waiting: deque[_Waiter] = deque()
         self._grow_at = -math.inf
         self._refused = False
 
     @contextmanager
     def lent(self, user: object, timeout_s: float | None = None) -> Iterator[LogTables]:
-        """Raises PublishError if none is free within ``timeout_s``, or sooner if the caller is polling."""
+        """Lends a connection for the duration of the block. Raises PublishError if none is free within ``timeout_s``, or sooner
+        if the caller is polling."""
         tables = self._borrow(user, _WAIT_S if timeout_s is None else timeout_s)
         try:
             yield tables
@@ -76,13 +80,16 @@ class Readers:
         try:
             self._wait(waiter, time.monotonic() + time_left(timeout_s))
         except BaseException:
-            if (got := self._stop_waiting(waiter)) is not None:
-                self._take_back(got)
+            # Another thread may have handed this waiter a connection just before the interruption. Return it, or the pool would
+            # lose it for good.
+            if (granted := self._stop_waiting(waiter)) is not None:
+                self._take_back(granted)
             raise
-        if (got := self._stop_waiting(waiter)) is not None:
-            if got.is_open or may_begin():  # else connecting would outlast the poll
-                return got
-            self._take_back(got)
+        if (granted := self._stop_waiting(waiter)) is not None:
+            # A closed connection must connect first. If the poll is already out of time, give the connection back.
+            if granted.is_open or may_begin():
+                return granted
+            self._take_back(granted)
         raise PublishError(
             f"the broker {mask(self._url)}: earlier requests of this process got no answer in time",
             blame=Blame.BROKER,
@@ -102,10 +109,12 @@ class Readers:
             return waiter.tables
 
     def _grow(self) -> None:
-        """Opens one more connection for whoever has waited longest. If the server refuses it, all go on with the first."""
+        """Opens a second connection for the borrower that has waited longest. If the server refuses it, all borrowers go on
+        sharing the first."""
         with self._lock:
             if len(self._all) >= _MOST or time.monotonic() < self._grow_at:
                 return
+            # Count the connection before it is opened outside the lock, so that other waiters do not open one too.
             self._all.add(tables := self._open_tables())
         try:
             tables.open()
@@ -126,6 +135,7 @@ class Readers:
             if not self._users or (len(self._all) > 1 and not tables.is_open):
                 self._drop(tables)
             elif self._waiting:
+                # Hand the connection directly to the oldest waiter. In the idle list, a newer borrower could take it first.
                 waiter = self._waiting.popleft()
                 waiter.tables = tables
                 waiter.served.set()
@@ -143,7 +153,7 @@ class Readers:
         tables.close()
 
     def release(self, user: object) -> None:
-        """Notes that ``user`` will borrow no more."""
+        """Records that ``user`` will borrow no more connections. Closes the idle ones if no user is left."""
         with self._lock:
             self._users.discard(user)
             while self._idle and not self._users:

@@ -52,10 +52,10 @@ _EXPIRE_EVERY_S = 60.0
 _WAIT_MIN_S = 0.002
 _WAIT_MAX_S = 0.02
 _UNWATCHED_S = 0.1
-"""Seconds for which a member waits for a commit in its own file, after the watcher has ended its rest."""
+"""Seconds for which a group member waits for a commit on its own connection, after the watcher has woken it."""
 _READ_BYTES_MAX = 8 * 1024 * 1024
 TRIM_ROWS = 5_000
-"""Records that one transaction removes."""
+"""The most records that one transaction removes."""
 PROBE_BYTES = 256 * 1024
 # Random bytes, since SQLite does not write pages that do not change.
 _PROBE = "insert into meta values ('probe', hex(randomblob(?))) on conflict (name) do update set value = excluded.value"
@@ -64,7 +64,7 @@ _OPEN_TIMEOUT_S = 2.0
 
 
 class LogFile:
-    """Holds one connection to the file, for one thread at a time. The first use opens it."""
+    """Holds one connection to the embedded broker's SQLite file, for one thread at a time. The first use opens it."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -173,8 +173,8 @@ def _number_of(connection: sqlite3.Connection, topic: str) -> int:
 
 
 class FileLog(GroupsInRows):
-    """Implements ``log.Log`` and ``Wakes``. Each user (publisher, member, broker) has its own object, and with it its own
-    connection."""
+    """Stores the embedded broker's records and consumer groups in a SQLite file. Implements ``RecordLogWithGroups`` and
+    ``SupportsIdleWait``. Each user (publisher, member, broker) has its own instance and connection."""
 
     def __init__(self, path: str, keep_s: float | None, watcher: Watcher) -> None:
         super().__init__(self, sqlite_groups())
@@ -191,7 +191,8 @@ class FileLog(GroupsInRows):
             return str(connection.execute("select value from meta where name = 'id'").fetchone()[0])
 
     def ping(self, timeout_s: float) -> None:
-        """Writes PROBE_BYTES, so that a disk without room for a batch is noticed. On a full disk a transaction still begins."""
+        """Checks that the file can be written. It writes PROBE_BYTES, because a transaction still begins on a disk that has no
+        space for a batch."""
         with self._file.writing(timeout_s) as connection:
             connection.execute(_PROBE, [PROBE_BYTES // 2])
 
@@ -202,11 +203,11 @@ class FileLog(GroupsInRows):
 
     def create(self, topic: str, partitions: int) -> bool:
         with self._file.writing() as connection:
-            made = connection.execute(
+            inserted = connection.execute(
                 "insert into topics (name, partitions, log) values (?, ?, ?) on conflict (name) do nothing",
                 [topic, partitions, uuid.uuid4().hex],
             )
-            if made.rowcount == 0:
+            if inserted.rowcount == 0:
                 return False
             connection.executemany(
                 "insert into partitions (topic, number) values (?, ?)",
@@ -237,12 +238,12 @@ class FileLog(GroupsInRows):
         topics: dict[str, tuple[int, list[int]]] = {}
         rows = []
         for name, key, value, headers in records:
-            found = topics.get(name)
-            if found is None:
+            id_and_ends = topics.get(name)
+            if id_and_ends is None:
                 number = _number_of(connection, name)
                 highs = connection.execute("select high from partitions where topic = ? order by number", [number])
-                found = topics[name] = (number, [high for (high,) in highs])
-            topic, ends = found
+                id_and_ends = topics[name] = (number, [high for (high,) in highs])
+            topic, ends = id_and_ends
             number = random.randrange(len(ends)) if key is None else zlib.crc32(key) % len(ends)
             rows.append((topic, number, ends[number], key, value, _pack(headers), now_ms))
             ends[number] += 1
@@ -259,7 +260,7 @@ class FileLog(GroupsInRows):
             ).fetchall()
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
-        """Returns up to 8 MiB of records, and at least one if there is any."""
+        """Returns the partition's records from ``offset`` on: up to 8 MiB, and at least one if there is any."""
         name, number = partition
         with self._file.reading() as connection:
             ends = connection.execute(
@@ -310,7 +311,9 @@ class FileLog(GroupsInRows):
     def rest(self, version: int, timeout_s: float) -> None:
         with self._watcher.watching(self._ended, self._news):
             has_news = self._news.wait(timeout_s)
-        if has_news and not self._is_woken:  # a watcher that fails, or finds another file at the path, always has news
+        # A watcher that fails, or that finds a different file at the path, wakes this member every time. Wait on the member's
+        # own connection too, so that it does not poll in a tight loop.
+        if has_news and not self._is_woken:
             self.wait(version, min(timeout_s, _UNWATCHED_S))
 
     def wake(self) -> None:
@@ -331,12 +334,12 @@ class FileLog(GroupsInRows):
         connection.execute(
             "update partitions set low = max(low, min(?, high)) where topic = ? and number = ?", [before, topic, number]
         )
-        gone = connection.execute(
+        deleted = connection.execute(
             "delete from records where topic = ?1 and number = ?2 and offset in (select offset from records "
             "where topic = ?1 and number = ?2 and offset < ?3 order by offset limit ?4)",
             [topic, number, before, TRIM_ROWS],
         )
-        return gone.rowcount == TRIM_ROWS
+        return deleted.rowcount == TRIM_ROWS
 
     def _expire_if_due(self) -> None:
         if (now := time.monotonic()) < self._expire_at:
@@ -351,9 +354,12 @@ class FileLog(GroupsInRows):
             return self._expire(connection)
 
     def _expire(self, connection: sqlite3.Connection) -> bool:
-        """Removes some of the records that are too old and that every group of their topic has read. Returns whether there
-        may be more. The retention is that of the latest publisher, since others need not have it in their URL, or this
-        URL's if that is longer: it may have been raised since."""
+        """Removes some of the records that are too old and that every group of their topic has read. Returns whether there may
+        be more.
+
+        The retention is that of the latest publisher, because other processes need not have it in their URL. If this URL's
+        retention is longer, it applies instead, since it may have been raised.
+        """
         keep_s = next((float(value) for (value,) in connection.execute("select value from meta where name = 'keep_s'")), 0)
         if not keep_s or not self._keep_s:
             return False
@@ -405,18 +411,19 @@ class FileLog(GroupsInRows):
 
 
 class EmbeddedBroker(LogBroker):
-    """Implements ``Broker`` and ``Expires`` over a file. The module's text describes the URL."""
+    """A broker that keeps its log in a SQLite file. Implements ``Broker`` and ``ExpiresRecordsOnRequest``. The module's
+    docstring describes the URL."""
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
         parts = urlsplit(url)
-        given = dict(parse_qsl(parts.query)) | options
+        settings = dict(parse_qsl(parts.query)) | options
         self._path = unquote(parts.path.removeprefix("/"))
         if parts.netloc or not self._path or self._path.endswith("/"):
             raise ConfigError(f"the URL is embedded:///path or embedded:////absolute/path, not {url!r}")
-        self._keep_s = keep_s_of(given, url)
-        if given:
-            raise ConfigError(f"{url!r}: the only option is retention_days, not {', '.join(map(str, given))}")
+        self._keep_s = keep_s_of(settings, url)
+        if settings:
+            raise ConfigError(f"{url!r}: the only option is retention_days, not {', '.join(map(str, settings))}")
         self._watcher = Watcher(self.open_records)
 
     def open_records(self) -> FileLog:

@@ -1,4 +1,4 @@
-"""Makes the tables of an embedded log, and brings a file of an earlier format to today's, in one transaction."""
+"""Creates the tables of an embedded log, or upgrades a file from an earlier format, in one transaction."""
 
 from __future__ import annotations
 
@@ -51,17 +51,18 @@ drop table topics_without_ids;
 {_OWNERS}{_GROUPS.format(epoch=0)}""",
     2: _GROUPS.format(epoch="epoch"),
 }
-"""The statements that make today's format from each earlier one; 0 is an empty file. The tables of groups are made before."""
+"""For each earlier format, the statements that upgrade it to the current one. 0 is an empty file. The tables of consumer groups
+are created before these run."""
 
 
 def prepare(connection: sqlite3.Connection, path: str) -> None:
-    """Leaves the file in today's format. Raises ConfigError if it is no log or one of a later release, and PublishError while
-    workers of the first release read it."""
+    """Creates or upgrades the log's tables, so that the file has the current format. Raises ConfigError if the file is not a
+    bothends log or was written by a later release, and PublishError while workers of the first release read it."""
     if _format(connection, path) == FORMAT:
         return
     _wait_for_first_release(connection, path)
     connection.execute("begin immediate")
-    if (before := _format(connection, path)) != FORMAT:  # no other process was faster
+    if (before := _format(connection, path)) != FORMAT:  # another process may have upgraded it meanwhile
         for statement in filter(str.strip, re.sub("--.*", "", sqlite_tables() + _FROM[before]).split(";")):
             connection.execute(statement)
         connection.execute("insert or ignore into meta values ('id', ?)", [uuid.uuid4().hex])
@@ -71,24 +72,24 @@ def prepare(connection: sqlite3.Connection, path: str) -> None:
 
 
 def _format(connection: sqlite3.Connection, path: str) -> int:
-    found, application, has_tables = connection.execute(
+    version, application, has_tables = connection.execute(
         "select *, exists (select 1 from sqlite_master) from pragma_user_version, pragma_application_id"
     ).fetchone()
-    if not found and not has_tables:
+    if not version and not has_tables:
         return 0
-    if application != _APPLICATION_ID or not found:
+    if application != _APPLICATION_ID or not version:
         raise ConfigError(f"{path!r} is a database, but no bothends log: give the broker a file of its own")
-    if found != FORMAT and found not in _FROM:
+    if version != FORMAT and version not in _FROM:
         raise ConfigError(
-            f"the log {path!r} was written by another version of bothends (format {found}, this one has "
+            f"the log {path!r} was written by another version of bothends (format {version}, this one has "
             f"{FORMAT}); upgrade bothends"
         )
-    return int(found)
+    return int(version)
 
 
 def _wait_for_first_release(connection: sqlite3.Connection, path: str) -> None:
-    """Waits up to 4 s until the leases of members of format 1 have ended. If one is renewed, its worker lives, and an upgrade
-    would take its tables away."""
+    """Waits up to 4 s until the leases of all group members in a format 1 file have ended. Raises PublishError if a lease is
+    renewed: its worker is alive, and the upgrade would drop tables that it uses."""
     first = None
     while True:
         connection.execute("begin deferred")  # one snapshot: another process may upgrade the file at any time

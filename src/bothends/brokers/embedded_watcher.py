@@ -1,7 +1,7 @@
-"""Wakes the resting members of a process when the embedded log has news for them.
+"""Wakes the idle group members of a process when the embedded log has new records for them.
 
-SQLite tells nobody of a commit, so somebody must ask. Each heartbeat is a commit too: members that asked for themselves would
-all read their partitions at each heartbeat of any other.
+SQLite does not announce commits, so one thread polls for them. Each heartbeat is a commit too. If the members polled for
+themselves, all of them would read their partitions at every heartbeat of any member.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _log = logs.get("brokers")
 _ASK_EVERY_S = 0.01
 
 Ends = Mapping[Partition, tuple[str, int]]
-"""The topic's id, and the offset of the next record."""
+"""For each partition, the topic's id and the offset of the next record."""
 
 
 class _Log(Protocol):
@@ -35,7 +35,8 @@ class _Log(Protocol):
 
 
 class Watcher:
-    """Has a thread and a connection while somebody rests."""
+    """Polls the embedded log's end offsets, and wakes the idle members whose partitions have changed. Its thread and connection
+    exist only while a member is waiting."""
 
     def __init__(self, open_log: Callable[[], _Log]) -> None:
         self._open_log = open_log
@@ -45,7 +46,8 @@ class Watcher:
 
     @contextmanager
     def watching(self, ends: Ends, news: threading.Event) -> Iterator[None]:
-        """Sets ``news`` once one of the ``ends`` is another, until the block ends."""
+        """While the block runs, sets the event ``news`` as soon as a partition's end in the log differs from its value in
+        ``ends``."""
         with self._lock:
             if not self._runs:
                 threading.Thread(target=self._run, name="bothends-watcher", daemon=True, **empty_context()).start()
@@ -58,22 +60,25 @@ class Watcher:
                 del self._resting[news]
 
     def _run(self) -> None:
-        seen: int | None = None
-        found: Ends = {}
+        seen_version: int | None = None
+        current_ends: Ends = {}
         with closing(self._open_log()) as log:
             while True:
                 time.sleep(_ASK_EVERY_S)
-                with self._lock:  # before the look, which must not be older than what a member has read
+                # List the waiting members before reading the log. If the ends were read first, a member could have read further
+                # meanwhile, and would be woken for nothing.
+                with self._lock:
                     resting, must_compare, self._has_newcomer = list(self._resting.items()), self._has_newcomer, False
                     if not resting:
                         self._runs = False
                         return
                 try:
-                    if (version := log.version()) != seen:
-                        seen, found, must_compare = version, log.all_ends(), True
+                    if (version := log.version()) != seen_version:
+                        seen_version, current_ends, must_compare = version, log.all_ends(), True
                 except Exception as error:
                     _log.debug("log_not_watched", error=error, effect="each consumer reads for itself, and reports what fails")
-                    seen, found, must_compare = None, {}, True
-                for news, ends in resting if must_compare else ():
-                    if not ends.items() <= found.items():
-                        news.set()
+                    seen_version, current_ends, must_compare = None, {}, True
+                if must_compare:
+                    for news, ends in resting:
+                        if not ends.items() <= current_ends.items():
+                            news.set()

@@ -84,9 +84,9 @@ class MemoryLog:
 
     def delete(self, topic: str) -> None:
         with self._changed:
-            found = self._topics.pop(topic, None)
-            if found is not None:
-                self._count -= sum(len(records) for records in found.records)
+            deleted = self._topics.pop(topic, None)
+            if deleted is not None:
+                self._count -= sum(len(records) for records in deleted.records)
             for group in self._groups.values():
                 group.claims = {p: m for p, m in group.claims.items() if p.topic != topic}
                 group.positions = {p: o for p, o in group.positions.items() if p.topic != topic}
@@ -119,8 +119,8 @@ class MemoryLog:
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
         with self._changed:
-            found = self._topics.get(topic)
-            return [] if found is None else [(low, found.high(number)) for number, low in enumerate(found.low)]
+            stored = self._topics.get(topic)
+            return [] if stored is None else [(low, stored.high(number)) for number, low in enumerate(stored.low)]
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
         with self._changed:
@@ -136,10 +136,10 @@ class MemoryLog:
     def trim(self, partition: Partition, before: int) -> None:
         with self._changed:
             topic = self._topics[partition.topic]
-            gone = max(0, min(before, topic.high(partition.number)) - topic.low[partition.number])
-            del topic.records[partition.number][:gone]
-            topic.low[partition.number] += gone
-            self._count -= gone
+            removed = max(0, min(before, topic.high(partition.number)) - topic.low[partition.number])
+            del topic.records[partition.number][:removed]
+            topic.low[partition.number] += removed
+            self._count -= removed
 
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
         with self._changed:
@@ -185,13 +185,13 @@ class MemoryLog:
             surplus: list[Partition] = []
             wanting = False
             for topic in member.topics:
-                found = self.topic(topic)
-                if found is None:
+                metadata = self.topic(topic)
+                if metadata is None:
                     continue
                 self._start(group, topic, member, anew=topic in known)
                 names = [name for name, other in group.members.items() if topic in other.topics]
                 claims = {p.number: name for p, name in group.claims.items() if p.topic == topic}
-                due = share(found.partitions, claims, names, member.name, zlib.crc32(topic.encode()))
+                due = share(metadata.partitions, claims, names, member.name, zlib.crc32(topic.encode()))
                 taken = [Partition(topic, number) for number in due.take]
                 group.claims |= dict.fromkeys(taken, member.name)
                 group.epochs.update(taken)
@@ -205,8 +205,8 @@ class MemoryLog:
             return Assignment(held, surplus, wanting)
 
     def _start(self, group: _Group, topic: str, member: Member, *, anew: bool) -> None:
-        """Stores first positions for partitions that have none. A group that is new to the topic begins as its member
-        declares, else at the first record."""
+        """Stores start positions for the topic's partitions that have none. A group that is new to the topic starts where its
+        member's ``start`` says. Any other starts at the first record."""
         known = {partition for partition in group.positions if partition.topic == topic}
         if len(known) < len(self._topics[topic].records):
             offsets = first_offsets(self, topic, StartAt() if known or anew else member.start)
@@ -214,14 +214,14 @@ class MemoryLog:
 
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
         with self._changed:
-            found = self._groups[group]
-            mine = {
+            state = self._groups[group]
+            owned = {
                 p
                 for p, claim in claims.items()
-                if p in found.positions and claim.epoch == found.epochs[p] and claim.log == self._topics[p.topic].about.id
+                if p in state.positions and claim.epoch == state.epochs[p] and claim.log == self._topics[p.topic].about.id
             }
-            found.positions |= {p: max(found.positions[p], claims[p].position) for p in mine}
-            return mine
+            state.positions |= {p: max(state.positions[p], claims[p].position) for p in owned}
+            return owned
 
     def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
         with self._changed:
@@ -244,12 +244,12 @@ class MemoryLog:
 
     def set_position(self, group: str, position: RecordPosition) -> bool:
         with self._changed:
-            found = self._groups[group]
-            if found.members:
+            state = self._groups[group]
+            if state.members:
                 return False
             partition = Partition(position.topic, position.partition)
-            found.positions[partition] = position.offset
-            found.epochs[partition] += 1
+            state.positions[partition] = position.offset
+            state.epochs[partition] += 1
             return True
 
     def forget(self, group: str) -> bool:

@@ -1,4 +1,4 @@
-"""Reads the notes that bothends keeps at a broker, where other programs can overwrite them."""
+"""Parses the small metadata notes that bothends stores at a broker, where other programs can overwrite them."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ NoteId = Annotated[str, msgspec.Meta(pattern=r"\A[ -~]{1,255}\Z")]
 
 
 def read_note(place: str, note: bytes | str, kind: type[T]) -> T:
-    """Raises PublishError (TOPIC) unless ``note`` is the JSON of a ``kind``. ``place`` says where it is."""
+    """Parses a JSON metadata note that is stored at the broker into the type ``kind``. Raises PublishError (TOPIC) if it does
+    not fit. ``place`` names the note's location in the error message."""
     try:
-        return msgspec.convert(json.loads(note), kind)  # only json reads a file's name that is no UTF-8
+        return msgspec.convert(json.loads(note), kind)  # Unlike msgspec, json can read a file name that is not valid UTF-8.
     except (ValueError, msgspec.ValidationError, RecursionError) as error:
         raise PublishError(
             f"{place} is not a note of bothends ({error}); remove it, and run: bothends topics create",
@@ -29,5 +30,5 @@ def read_note(place: str, note: bytes | str, kind: type[T]) -> T:
 
 
 def identity_in(note: bytes) -> str:
-    """Returns a broker's identity as a text that databases can store."""
+    """Decodes a broker's stored identity into text that a database can store."""
     return note.decode(errors="replace").replace("\0", "\ufffd")

@@ -1,11 +1,12 @@
 """Keeps a poll short when the broker is slow or silent.
 
 While a poll hangs, the worker acknowledges nothing, replaces no stuck handler and cannot stop. So subscriptions poll inside
-``poll_limit``, adapters wait ``time_left`` for each answer, and a late poll turns to no other partition (``may_begin``).
+``poll_limit``, adapters wait ``time_left`` for each answer, and a poll that is overdue starts on no other partition
+(``may_begin``).
 
-Work that has begun is finished, as long as the broker answers. A request never gets just the rest of the poll's time: its
-timeout would close the connection, and the next poll would have even more to do in the same time. Only once the worker is
-stopping, and no poll will follow, do the requests share one limit.
+Work that has begun is finished, as long as the broker answers. A request's timeout is never cut down to the rest of the poll's
+time: the timeout would close the connection, and the next poll would have even more to do in the same time. The requests share
+one limit only once the worker is stopping, when no poll will follow.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ __all__ = ["POLL_S", "is_polling", "may_begin", "poll_limit", "stopping_when", "
 POLL_S = 3.0
 """Seconds for which a poll waits for one answer at most."""
 _BEGIN_S = 0.5
-"""Seconds beyond its own timeout in which a poll still turns to another partition. The next poll goes on there."""
+"""Seconds after its own timeout during which a poll may still start on another partition. The next poll continues there."""
 _LEAST_S = 0.01
-"""Clients take a timeout of 0 for no limit, or for no wait at all."""
+"""The smallest timeout. Clients take 0 to mean either no limit or no wait at all."""
 _ends_at: ContextVar[float] = ContextVar("bothends_poll_ends_at", default=math.inf)
 _is_stopping: ContextVar[Callable[[], bool]] = ContextVar("bothends_poll_is_stopping", default=lambda: False)
 
@@ -50,7 +51,7 @@ def poll_limit(timeout_s: float) -> Iterator[float]:
 
 
 def time_left(most_s: float) -> float:
-    """Returns how many seconds to wait for the next answer: ``most_s``, but at most ``POLL_S`` within a poll."""
+    """Returns the timeout in seconds for the next broker request: ``most_s``, but at most ``POLL_S`` within a poll."""
     if _is_stopping.get()():
         most_s = min(most_s, _ends_at.get() + POLL_S - time.monotonic())
     return max(_LEAST_S, min(most_s, POLL_S) if is_polling() else most_s)
@@ -61,5 +62,5 @@ def is_polling() -> bool:
 
 
 def may_begin() -> bool:
-    """Returns whether a poll has time for another partition."""
+    """Returns whether the current poll still has time to start on another partition. Outside a poll it returns True."""
     return time.monotonic() < _ends_at.get() + _BEGIN_S

@@ -61,26 +61,27 @@ __all__ = ["KafkaBroker"]
 
 REQUEST_S = 10.0
 _GROUP_EMPTY_S, _SESSION_S = 12.0, 6.0
-"""Seconds until a member that has left is out of its group, with a session timeout of so many seconds."""
+"""Seconds to wait for a group to become empty after its last member has left, and the session timeout that this assumes."""
 _LOOK_AGAIN_S = 0.25
 _FREE_S = 1.0
 _NOT_EMPTY = frozenset(
     {KafkaError.UNKNOWN_MEMBER_ID, KafkaError.NON_EMPTY_GROUP, KafkaError.REBALANCE_IN_PROGRESS, KafkaError.FENCED_INSTANCE_ID}
 )
 _ADMIN: dict[str, Any] = {"topic.metadata.refresh.interval.ms": 1_000, "allow.auto.create.topics": False}
-"""An admin client sends most requests to one node. If that dies, it waits for it until the next refresh, by default for five
-minutes, and workers wait with it for the ids of their topics."""
+"""Settings of the admin client, which sends most requests to one node. If that node dies, the client waits for it until the
+next metadata refresh, by default for five minutes, and workers would wait that long for the ids of their topics."""
 _OWN_CLOCK = {"message.timestamp.type": "LogAppendTime"}
-"""By default records expire by the time that their producer gave them."""
+"""Makes a topic use the broker's clock. By default, records expire by the time that their producer gave them."""
 _SETTING_REFUSED = frozenset({KafkaError.INVALID_CONFIG, KafkaError.POLICY_VIOLATION, KafkaError.INVALID_REQUEST})
 
 
 class KafkaBroker:
-    """Implements ``contract.Broker`` for ``kafka://[user:password@]host:port[,host:port][/?setting=value]``, for any thread.
+    """The Kafka broker, for ``kafka://[user:password@]host:port[,host:port][/?setting=value]``. Implements ``contract.Broker``.
+    Any thread may use it.
 
-    Settings are librdkafka's, by their names; ``options`` are client settings too. Only ``password_from`` (see ``login``) and
-    ``event_hubs`` are not the client's. Raises ConfigError if a setting contradicts a promise of ``contract.Publisher`` or
-    ``contract.Subscription``. Must be closed: until then Python never frees it.
+    The URL's settings and ``options`` are passed to librdkafka under their own names, except ``password_from`` (see ``login``)
+    and ``event_hubs``. Raises ConfigError if a setting contradicts a promise of ``contract.Publisher`` or
+    ``contract.Subscription``. The broker must be closed, or Python never frees it.
     """
 
     features = Features()
@@ -97,7 +98,8 @@ class KafkaBroker:
         self._reading = threading.Lock()
         self._refusal: KafkaError | None = None
         """Why the broker has refused a login since its latest answer."""
-        # Else a partition would seem to end at the first open transaction, and what waits behind that would be no lag.
+        # Lag is read with read_uncommitted. Otherwise a partition would seem to end at its first open transaction, and the
+        # records after that would not count as lag.
         self._lags = LagReader(partial(self._connect, **{"isolation.level": "read_uncommitted"}))
 
     def __repr__(self) -> str:
@@ -120,9 +122,10 @@ class KafkaBroker:
             self._refusal = error
 
     def _metadata(self, topic: str | None, timeout_s: float) -> Any:
-        """Asks for one topic, or for all. A refused login looks like a timeout, until the client's callbacks have run."""
+        """Returns the cluster's metadata for one topic, or for all if ``topic`` is None. A refused login looks like a timeout
+        until the client's callbacks have run, so they are run before an error is raised."""
         try:
-            found = self._client.list_topics(topic, timeout=timeout_s)
+            metadata = self._client.list_topics(topic, timeout=timeout_s)
         except KafkaException as error:
             self._client.poll(0)
             token = token_of(self._settings)
@@ -130,7 +133,7 @@ class KafkaBroker:
         if self._refusal is not None:
             self._client.poll(0)
             self._refusal = None
-        return found
+        return metadata
 
     def grouped(self, store: Store) -> KafkaBroker:
         return self  # Kafka keeps consumer groups itself
@@ -148,7 +151,7 @@ class KafkaBroker:
         )
 
     def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> SubscriptionByTopic:
-        return SubscriptionByTopic(lambda one: self.subscribe(group, one, **options), topics, usual)
+        return SubscriptionByTopic(lambda member_topics: self.subscribe(group, member_topics, **options), topics, usual)
 
     def ping(self, timeout_s: float) -> None:
         self._cluster_id(timeout_s)
@@ -160,36 +163,38 @@ class KafkaBroker:
         return {}  # Kafka removes old records whether a group has read them or not
 
     def _cluster_id(self, timeout_s: float) -> str:
-        found: str | None = self._metadata(None, timeout_s).cluster_id
-        if not found:
+        cluster_id: str | None = self._metadata(None, timeout_s).cluster_id
+        if not cluster_id:
             raise PublishError(f"{self._url}: the broker names no cluster", blame=Blame.BROKER, reason="no_cluster")
-        return str(found)
+        return str(cluster_id)
 
     # Topics
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:
-        found = self._metadata(name, timeout_s or REQUEST_S).topics[name]
-        if found.error is not None:
-            if found.error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
-                return TopicState("denied", detail=str(publish_error(found.error, f"topic {name!r}")))
-            if found.error.code() == KafkaError.LEADER_NOT_AVAILABLE:
-                return TopicState("no_leader", detail=found.error.str())
-            return TopicState("missing", detail=found.error.str())
-        headless = sorted(number for number, partition in found.partitions.items() if partition.leader < 0)
-        if headless:
-            return TopicState("no_leader", len(found.partitions), f"partitions without a leader: {headless[:20]}")
-        return TopicState("ok", len(found.partitions))
+        metadata = self._metadata(name, timeout_s or REQUEST_S).topics[name]
+        if metadata.error is not None:
+            if metadata.error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
+                return TopicState("denied", detail=str(publish_error(metadata.error, f"topic {name!r}")))
+            if metadata.error.code() == KafkaError.LEADER_NOT_AVAILABLE:
+                return TopicState("no_leader", detail=metadata.error.str())
+            return TopicState("missing", detail=metadata.error.str())
+        leaderless = sorted(number for number, partition in metadata.partitions.items() if partition.leader < 0)
+        if leaderless:
+            return TopicState("no_leader", len(metadata.partitions), f"partitions without a leader: {leaderless[:20]}")
+        return TopicState("ok", len(metadata.partitions))
 
     def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
         with blaming(self._url):
             return ids_of(self._ask_topic_ids(names))
 
     def _ask_topic_ids(self, names: Sequence[str]) -> Mapping[str, Future[Any]]:
-        """Sends the question and returns at once."""
+        """Requests the topics' descriptions without waiting, and returns a future for each topic."""
         if not names:
             return {}
-        asked: Mapping[str, Future[Any]] = self._client.describe_topics(TopicCollection(list(names)), request_timeout=REQUEST_S)
-        return asked
+        futures: Mapping[str, Future[Any]] = self._client.describe_topics(
+            TopicCollection(list(names)), request_timeout=REQUEST_S
+        )
+        return futures
 
     def create_topic(self, name: str, partitions: int) -> bool:
         if not self._is_hub:
@@ -201,11 +206,11 @@ class KafkaBroker:
 
     def _create(self, name: str, partitions: int, settings: dict[str, str]) -> bool:
         # -1: the broker's own default.replication.factor, which only its operator knows.
-        made = self._client.create_topics(
+        creation = self._client.create_topics(
             [NewTopic(name, partitions, -1, config=settings)], operation_timeout=REQUEST_S, request_timeout=REQUEST_S
         )[name]
         try:
-            made.result(REQUEST_S + 1)
+            creation.result(REQUEST_S + 1)
         except KafkaException as error:
             if error_of(error).code() == KafkaError.TOPIC_ALREADY_EXISTS:
                 self._wait_until(name, lambda state: state != "missing", "still missing")  # it may be only a moment old
@@ -228,9 +233,9 @@ class KafkaBroker:
         return True
 
     def delete_topic(self, name: str) -> None:
-        gone = self._client.delete_topics([name], operation_timeout=REQUEST_S, request_timeout=REQUEST_S)[name]
+        deletion = self._client.delete_topics([name], operation_timeout=REQUEST_S, request_timeout=REQUEST_S)[name]
         try:
-            gone.result(REQUEST_S + 1)
+            deletion.result(REQUEST_S + 1)
         except KafkaException as error:
             if error_of(error).code() != KafkaError.UNKNOWN_TOPIC_OR_PART:
                 refused = self._refused(error, f"delete the topic {name!r}", "delete the event hub in Azure")
@@ -238,7 +243,8 @@ class KafkaBroker:
         self._wait_until(name, lambda state: state != "ok", "still there")
 
     def _wait_until(self, name: str, is_done: Callable[[str], bool], otherwise: str) -> None:
-        """Waits until every broker knows of a change. The controller answers before that."""
+        """Waits until ``is_done`` accepts the topic's state, and raises PublishError on a timeout. The controller confirms a
+        change before every broker knows of it."""
         deadline = time.monotonic() + REQUEST_S
         while not is_done(self.topic(name).state):
             if time.monotonic() >= deadline:
@@ -257,7 +263,9 @@ class KafkaBroker:
             return []  # a topic's settings include the defaults of the server
         with blaming(self._url):
             partitions = self._client.list_topics(topic, timeout=REQUEST_S).topics[topic].partitions.values()
-        return list(topic_risks(self._topic_settings(topic), min((len(one.replicas) for one in partitions), default=1)))
+        return list(
+            topic_risks(self._topic_settings(topic), min((len(partition.replicas) for partition in partitions), default=1))
+        )
 
     def risks_of_needing(self, topics: Collection[str]) -> list[Risk]:
         """Returns the risks of an application that needs all these topics."""
@@ -266,8 +274,8 @@ class KafkaBroker:
     def _topic_settings(self, name: str) -> dict[str, str]:
         with blaming(f"topic {name!r}", right="DescribeConfigs"):
             asked = self._client.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, name)], request_timeout=REQUEST_S)
-            [found] = [answer.result(REQUEST_S + 1) for answer in asked.values()]
-        return {setting: entry.value for setting, entry in found.items() if entry.value is not None}
+            [entries] = [answer.result(REQUEST_S + 1) for answer in asked.values()]
+        return {setting: entry.value for setting, entry in entries.items() if entry.value is not None}
 
     # Positions
 
@@ -277,7 +285,7 @@ class KafkaBroker:
         ]
 
     def _allowed(self, topic: str) -> TopicState:
-        """Raises for a topic that is denied, which would else look as if it had no records."""
+        """Returns the topic's state. Raises PublishError if access is denied, since the topic would otherwise look empty."""
         state = self.topic(topic)
         if state.state == "denied":
             raise PublishError(state.detail, blame=Blame.TOPIC, reason="denied")
@@ -358,8 +366,8 @@ class KafkaBroker:
             time.sleep(_LOOK_AGAIN_S)
 
     def _note(self, group: str, position: RecordPosition) -> str:
-        """Returns the note beside a position that an operator sets: the topic's id as of now, and the group's database as it
-        was."""
+        """Returns the commit metadata for a position that an operator sets. It has the topic's current id, and keeps the
+        group's database unchanged."""
         log = self.topic_ids([position.topic]).get(position.topic, "")
         with blaming(f"{self._url}, group {group!r}", right="Read"):
             [before] = self._committed(group, [Partition(position.topic, position.partition)])
@@ -398,8 +406,8 @@ class KafkaBroker:
             raise KafkaException(
                 KafkaError(KafkaError._TIMED_OUT, "the broker did not answer, and may still store the position; try again")
             ) from None
-        if wrong := next((one.error for one in done or () if one.error is not None), None):
-            raise KafkaException(wrong)
+        if partition_error := next((result.error for result in done or () if result.error is not None), None):
+            raise KafkaException(partition_error)
 
     def _committed(self, group: str, partitions: Sequence[Partition] | None = None) -> list[TopicPartition]:
         """Returns the committed positions of ``partitions``, or of all partitions that the broker has."""

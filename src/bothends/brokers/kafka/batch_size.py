@@ -1,4 +1,5 @@
-"""Learns how large a batch may be. A topic's ``max.message.bytes`` limits whole batches, and a relay may not read it."""
+"""Learns how large a Kafka batch may be. A topic's ``max.message.bytes`` limits whole batches, and the relay may lack the right
+to read that setting."""
 
 from __future__ import annotations
 
@@ -9,19 +10,21 @@ from bothends.brokers.contract import Outgoing
 __all__ = ["BatchSize"]
 
 _DEFAULT_BYTES, _LEAST_BYTES = 1_000_000, 500
-"""The first is librdkafka's ``batch.size``."""
+"""librdkafka's default ``batch.size``, and the lowest value that it is reduced to."""
 
 
 class BatchSize:
-    """The publishers of one broker share this. Each refusal ends a publisher, and the next one makes smaller batches."""
+    """The ``batch.size`` that the publishers of one Kafka broker share. When the broker refuses a batch as too large, that
+    publisher ends, and the next one uses a smaller size."""
 
     def __init__(self, given: object = None) -> None:
         self.bytes = int(str(given)) if str(given).isdecimal() else _DEFAULT_BYTES
         self.is_lowered = False
 
     def refused(self, records: Sequence[Outgoing], batch_bytes: int) -> None:
-        """Notes all records that were too large, alone or together, for a publisher with this ``batch.size``. The limit is
-        below the batch that had them, so half of that is more than half of the limit."""
+        """Lowers the batch size after the broker has refused ``records`` as too large, singly or together, from a publisher
+        whose ``batch.size`` was ``batch_bytes``. The new size is half of the refused batch. The broker's limit is below that
+        batch, so the half is more than half of the limit."""
         sizes = [
             len(key or b"") + len(value or b"") + sum(len(name) + len(data) for name, data in headers)
             for _, key, value, headers in records

@@ -1,7 +1,7 @@
-"""Reads each topic as a member of its own, all in one group.
+"""Reads each topic with a separate Kafka group member, all in one group.
 
-Kafka evens out the number of partitions of a group's members, whatever their topics. So one worker would get all partitions of
-one topic, and the others none. Members that read a single topic each share that one evenly.
+Kafka balances the number of partitions per member regardless of their topics. So one worker could get all partitions of one
+topic, and the others none. Members that each read a single topic share that topic evenly.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ __all__ = ["SubscriptionByTopic"]
 
 
 class SubscriptionByTopic:
-    """Implements ``contract.Subscription``. A poll that finds nothing waits for the topic ``usual``, so records of the others
-    are noticed only by the next one."""
+    """A ``contract.Subscription`` with one Kafka group member for each topic. An empty poll waits only on the topic ``usual``,
+    so new records of the other topics are noticed by the next poll."""
 
     def __init__(self, subscribe: Callable[[Sequence[str]], KafkaSubscription], topics: Sequence[str], usual: str) -> None:
         self._members: dict[str, KafkaSubscription] = {}
@@ -40,7 +40,7 @@ class SubscriptionByTopic:
 
     def ack(self, positions: Sequence[RecordPosition]) -> None:
         for topic, member in self._members.items():
-            member.ack([one for one in positions if one.topic == topic])
+            member.ack([position for position in positions if position.topic == topic])
 
     def pause(self, partitions: Sequence[Partition]) -> None:
         for partition in partitions:

@@ -1,4 +1,4 @@
-"""Holds the settings of all Kafka clients here, says what their errors mean, and frees them."""
+"""Holds the settings of all Kafka clients, translates their errors, and frees the clients safely."""
 
 from __future__ import annotations
 
@@ -108,19 +108,19 @@ def common_settings(url: str, options: dict[str, Any]) -> dict[str, Any]:
     credentials, _, hosts = parts.netloc.rpartition("@")
     if not hosts or parts.path not in ("", "/"):
         raise ConfigError(f"the broker URL is kafka://host:port[,host:port][/?name=value], not {mask(url)!r}")
-    given: dict[str, Any] = dict(parse_qsl(parts.query, keep_blank_values=True))
+    settings: dict[str, Any] = dict(parse_qsl(parts.query, keep_blank_values=True))
     if credentials:
         user, _, password = credentials.partition(":")
-        given |= {"sasl.username": unquote(user), "sasl.password": unquote(password)}
-    given |= options
+        settings |= {"sasl.username": unquote(user), "sasl.password": unquote(password)}
+    settings |= options
     for fixed in (PRODUCER, CONSUMER):
         for name, value in fixed.items():
-            if name in given and str(given[name]).lower() != str(value).lower():
+            if name in settings and str(settings[name]).lower() != str(value).lower():
                 raise ConfigError(
-                    f"{mask(url)!r} sets {name}={given[name]}, but bothends needs {name}={value}: remove the setting"
+                    f"{mask(url)!r} sets {name}={settings[name]}, but bothends needs {name}={value}: remove the setting"
                     + (', and use consumer(start="latest") to skip old events' if name == "auto.offset.reset" else "")
                 )
-    return _COMMON_DEFAULTS | {"bootstrap.servers": hosts} | given
+    return _COMMON_DEFAULTS | {"bootstrap.servers": hosts} | settings
 
 
 def refuse_settings(url: str, error: KafkaException) -> ConfigError:
@@ -192,7 +192,7 @@ NO_LEADER = frozenset(
         KafkaError._DESTROY_BROKER,
     }
 )
-"""What Kafka answers for a moment after a topic was created, or a partition has moved to another broker."""
+"""Error codes that Kafka returns briefly after a topic was created, or a partition has moved to another broker."""
 NO_COORDINATOR = frozenset(
     {
         KafkaError.NOT_COORDINATOR,
@@ -201,7 +201,7 @@ NO_COORDINATOR = frozenset(
         KafkaError._DESTROY_BROKER,
     }
 )
-"""What Kafka answers while it loads a group: at the first use of a cluster, and at each restart of a broker."""
+"""Error codes that Kafka returns while it loads a group: at the first use of a cluster, and at each restart of a broker."""
 
 COLLATERAL = frozenset(
     {
@@ -253,8 +253,9 @@ def blaming(what: str, *, right: str = "Describe") -> Iterator[None]:
 
 @contextmanager
 def refusals_of(client: Consumer) -> Iterator[None]:
-    """Raises a group's refusal in place of the timeout that it causes: the client keeps looking for the coordinator, and tells
-    the reason only in its queue. ``client`` must not be a member of its group."""
+    """If a request in the block fails because access was denied, raises that denial instead of the timeout that it causes. The
+    client keeps looking for the coordinator, and reports the reason only in its message queue. ``client`` must not have joined
+    its group."""
     try:
         yield
     except KafkaException as failure:
@@ -301,7 +302,7 @@ def free(doomed: list[Any], timeout_s: float) -> None:
 
 @atexit.register
 def _free_all() -> None:
-    """Closes all owners at exit while threads can still run Python. A client that is freed later would wait for them for
-    ever."""
+    """Closes all open Kafka brokers at exit, while threads can still run Python. A client that is freed later would wait for
+    its threads for ever."""
     for owner in list(open_owners):
         owner.close()

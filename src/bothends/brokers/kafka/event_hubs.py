@@ -1,4 +1,4 @@
-"""Knows where Azure Event Hubs differs from Kafka, by Microsoft's documentation of its Kafka endpoint."""
+"""Handles the differences between Azure Event Hubs and Kafka, following Microsoft's documentation of its Kafka endpoint."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ _REQUEST_BYTES_MAX = 1_046_528
 _SESSION_MS, _REQUEST_MS, _IDLE_MS = 30_000, 60_000, 180_000
 _GROUP_MAX = 256
 _HUBS_MAX = 10
-"""Of a namespace in the Standard tier. The Kafka endpoint does not tell the tier."""
+"""The most event hubs in a namespace of the Standard tier. The Kafka endpoint does not report the tier."""
 _PLACE_BYTES_MAX = 700
-"""Of the 1,024 bytes beside a committed offset. The rest is for ids."""
+"""Bytes for the database's address, out of the 1,024 bytes of metadata in an offset commit. The rest is for ids."""
 COMMIT_EVERY_S = 0.5
-"""Least seconds between two commits that a member waits for. It may commit four times a second for each partition."""
+"""The minimum seconds between two synchronous commits of a member. Event Hubs allows four a second for each partition."""
 DEFAULTS: dict[str, Any] = {
     "session.timeout.ms": _SESSION_MS,
     "heartbeat.interval.ms": 3_000,
@@ -86,7 +86,7 @@ def check_group(group: str) -> None:
 
 
 def fitting(database: DatabaseId) -> DatabaseId:
-    """Cuts a database's address, which is only for people, so that it fits beside a committed offset."""
+    """Shortens a database's address, which is only for display, so that it fits into the metadata of an offset commit."""
     name = database.name[:_PLACE_BYTES_MAX]
     while len(json.dumps(name)) > _PLACE_BYTES_MAX:
         name = name[:-1]
@@ -94,7 +94,8 @@ def fitting(database: DatabaseId) -> DatabaseId:
 
 
 def throttled(topic: str) -> PublishError:
-    """Returns what POLICY_VIOLATION means for a record: it waited too long for the namespace's quota."""
+    """Returns the error for a record that Event Hubs refused with POLICY_VIOLATION, which means that it waited too long for the
+    namespace's quota."""
     return PublishError(
         f"topic {topic!r}: Event Hubs throttles this namespace (POLICY_VIOLATION), and events wait in the outbox; if it lasts, "
         "add throughput units or switch on auto-inflate",
@@ -110,9 +111,10 @@ def refusal(failure: KafkaException, what: str, instead: str) -> ConfigError | N
 
 
 def count_risks(there: Collection[str], needed: Collection[str]) -> list[Risk]:
-    """Returns a risk if the ``needed`` topics may not fit into a namespace that has these event hubs."""
+    """Returns a warning if the ``needed`` topics, together with the existing event hubs in ``there``, exceed the Standard
+    tier's limit."""
     count = len({*there, *needed})
-    if not len(there) <= _HUBS_MAX < count:  # more than that are there only in a higher tier
+    if not len(there) <= _HUBS_MAX < count:  # A namespace that already exceeds the limit must be in a higher tier.
         return []
     return [
         Risk(
@@ -126,7 +128,8 @@ def count_risks(there: Collection[str], needed: Collection[str]) -> list[Risk]:
 
 
 def risks(settings: Mapping[str, Any]) -> Iterator[Risk]:
-    """Yields the risks of settings that the URL gives in place of ``DEFAULTS``. The client has accepted them."""
+    """Yields the risks of URL settings that override the Event Hubs ``DEFAULTS``. The Kafka client has already accepted
+    them."""
 
     def number(name: str) -> int:
         text = str(settings[name]).strip()

@@ -28,7 +28,8 @@ class _Kept(NamedTuple):
 
 
 class LagReader:
-    """Keeps a group's client from the second question on: commands and workers ask only once. For any thread."""
+    """Reads the lag of Kafka consumer groups. Any thread may use it. A group's client is cached only from the second read on,
+    because commands and workers read just once."""
 
     def __init__(self, connect: Callable[[str], Consumer]) -> None:
         self._connect, self._lock = connect, threading.Lock()
@@ -38,36 +39,36 @@ class LagReader:
     def read(self, group: str, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
         """Raises KafkaException if the broker does not answer."""
         with self._lock:
-            kept = self._idle.pop(group, None)
-        if kept is not None and kept.partitions.issuperset(partitions):
+            cached = self._idle.pop(group, None)
+        if cached is not None and cached.partitions.issuperset(partitions):
             try:
-                return self._ask(group, kept._replace(used=True), partitions, timeout_s)
+                return self._ask(group, cached._replace(used=True), partitions, timeout_s)
             except KafkaException as error:  # its metadata may be out of date
                 LOG.debug("kafka_error", group=group, error=error)
-        elif kept is not None:
-            kept.client.close()
+        elif cached is not None:
+            cached.client.close()
         return self._ask(group, _Kept(self._connect(group), frozenset(partitions)), partitions, timeout_s)
 
-    def _ask(self, group: str, kept: _Kept, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
-        client, stays = kept.client, False
+    def _ask(self, group: str, cached: _Kept, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
+        client, keep_open = cached.client, False
         try:
-            if kept.used:
+            if cached.used:
                 client.poll(0)  # empties its queue of connection errors
             lows, highs = offsets_at(client, partitions, OFFSET_BEGINNING), offsets_at(client, partitions, OFFSET_END)
             with refusals_of(client):
                 stored = [] if group == READER else committed(client, partitions, timeout_s)
             with self._lock:
-                stays = group in self._asked and self._idle.setdefault(group, kept) is kept
+                keep_open = group in self._asked and self._idle.setdefault(group, cached) is cached
                 if len(self._asked) < GROUPS_MAX:
                     self._asked.add(group)
         finally:
-            if not stays:
+            if not keep_open:
                 client.close()
-        positions = {Partition(one.topic, one.partition): max(-1, one.offset) for one in stored}
-        return [Lag(*one, positions.get(one, -1), lows[one], highs[one]) for one in partitions]
+        positions = {Partition(position.topic, position.partition): max(-1, position.offset) for position in stored}
+        return [Lag(*partition, positions.get(partition, -1), lows[partition], highs[partition]) for partition in partitions]
 
     def close(self) -> None:
         with self._lock:
             idle, self._idle, self._asked = self._idle, {}, set()
-        for kept in idle.values():
-            kept.client.close()
+        for cached in idle.values():
+            cached.client.close()

@@ -19,15 +19,17 @@ from bothends.telemetry import outages
 __all__ = ["Token", "logged_in", "token_of", "with_token"]
 
 _SHARED_S = 10.0
-"""Seconds for which the clients of one broker share an answer of the function."""
+"""Seconds for which the clients of one broker share a token before the password function is called again."""
 _LIFE_S, _AGAIN_S = 25.0, 5.0
-"""What a client is told of a token's life, with a new token and with an old one. It asks again when 80 % are over."""
+"""The token lifetime that is reported to a client, for a new token and for an old one. The client asks again after 80 % of
+it."""
 _WAIT_S = 0.25
 """Seconds for which clients that have a token wait for a new one."""
 
 
 class Token:
-    """Keeps the latest token of one broker's clients, and is their ``oauth_cb``. For any thread."""
+    """Fetches and caches the OAuth token for one broker's Kafka clients, and serves as their ``oauth_cb``. Any thread may use
+    it."""
 
     def __init__(self, url: str, function: str, extensions: dict[str, str]) -> None:
         self._url, self._function, self.extensions = url, function, extensions
@@ -38,13 +40,14 @@ class Token:
         self._failure = ""
 
     def failure(self) -> PublishError | None:
-        """Returns why the function's latest call gave no token."""
+        """Returns the error of the latest call of the password function, or None if that call gave a token."""
         text = self._failure
         return PublishError(f"{mask(self._url)}: {text}", blame=Blame.BROKER, reason="no_password") if text else None
 
     def renew(self) -> None:
-        """Asks the function, unless it has just answered. After a failure the earlier token stays, which may still be valid.
-        Without one, raises PublishError, or ConfigError if there is no such function."""
+        """Fetches a new token from the password function, unless that has just answered. After a failure the previous token is
+        kept, since it may still be valid. If there is none, raises PublishError, or ConfigError if the function does not
+        exist."""
         began_at = time.monotonic()
         with self._lock:
             if self._ended_at <= began_at and (self._failure or began_at - self._ended_at >= _SHARED_S):
@@ -66,8 +69,9 @@ class Token:
         self._ended_at = time.monotonic()
 
     def renew_soon(self) -> bool:
-        """Renews, and returns whether there is a new token. If there is an earlier one, waits only briefly: an admin client
-        reports its answers in the thread that asks for tokens, and consumers deliver nothing without those answers."""
+        """Renews the token, and returns whether a fresh one is available. If there is a previous token, waits only briefly: an
+        admin client delivers its answers on the thread that asks for tokens, and consumers deliver nothing without those
+        answers."""
         if not self.latest:
             self.renew()
             return True
@@ -88,7 +92,8 @@ class Token:
 
 
 def with_token(url: str, settings: dict[str, Any]) -> dict[str, Any]:
-    """Returns ``settings`` with the client's own in place of ``password_from``. Raises ConfigError if others contradict it."""
+    """Returns ``settings`` with ``password_from`` replaced by the Kafka client's OAuth settings. Raises ConfigError if other
+    settings contradict it."""
     if passwords.PARAMETER not in settings:
         return settings
     settings = {"security.protocol": "SASL_SSL"} | settings
@@ -110,13 +115,13 @@ def with_token(url: str, settings: dict[str, Any]) -> dict[str, Any]:
 
 
 def token_of(settings: dict[str, Any]) -> Token | None:
-    found = settings.get("oauth_cb")
-    return found if isinstance(found, Token) else None
+    callback = settings.get("oauth_cb")
+    return callback if isinstance(callback, Token) else None
 
 
 def logged_in(settings: dict[str, Any]) -> dict[str, Any]:
-    """Returns ``settings`` once there is a token for a new client, which would else wait 10 s for it and not tell why it has
-    none. Raises what ``Token.renew`` raises."""
+    """Makes sure that an OAuth token is ready for a new client, if ``settings`` use one, and returns them. Otherwise the client
+    would wait 10 s for a token, and not report why it got none. Raises the errors of ``OAuthTokenProvider.renew``."""
     if (token := token_of(settings)) is None:
         return settings
     if token.failure() is None:

@@ -1,13 +1,13 @@
-"""Commits the positions of a consumer group, each with a note about the topic and the database that it belongs to.
+"""Commits the positions of a consumer group, each with metadata that names the topic and the database that it belongs to.
 
-Kafka keeps a text beside every committed offset. An offset alone does not say which topic it was read from: a topic that is
-deleted and created again has the same name, and offsets that begin at 0 again. So the note has the topic's id. It is a JSON
-object. Unknown names in it are ignored, and so is a text that another tool or an older commit has left.
+Kafka stores a metadata string with every committed offset. An offset alone does not say which topic it was read from: a topic
+that is deleted and created again has the same name, and its offsets begin at 0 again. So the metadata has the topic's id. It is
+a JSON object. Unknown fields are ignored, and so is a string that another tool or an older commit has left.
 
-A partition without a stored position is read from where the group's start was declared if the group is new to the topic, else
-from its first record: then the partition is new. To tell the two apart, a new group stores the positions of *all* partitions of
-the topic at once. The member with partition 0 does that; the others wait for it, up to half of the time that a poll has.
-A topic that was deleted and created again is read from its first record, whatever was stored or declared.
+If a group is new to a topic, it starts where its ``start`` says. Otherwise a partition without a stored position is new, and is
+read from its first record. To tell the two cases apart, a new group stores the positions of *all* partitions of the topic at
+once. The member with partition 0 does that, and the others wait for it for up to half of a poll's time limit. A topic that was
+deleted and created again is read from its first record, whatever was stored or declared.
 """
 
 from __future__ import annotations
@@ -48,18 +48,18 @@ _REQUEST_S = 5.0
 _OTHERS_S = 6.0
 _LOOK_AGAIN_S = 0.1
 _BUSY_S, _IDLE_S = 0.05, 1.0
-"""Seconds between two questions for the topics' ids."""
+"""Seconds between two requests for the topics' ids: while records are waiting, and otherwise."""
 _NO_ID = "A" * 22
 """The id of every topic at a broker that gives none, such as Event Hubs or Kafka before 2.8. An upgrade may change that."""
 
 
-def _differ(one: str, other: str) -> bool:
-    """Returns whether these are the ids of two topics."""
-    return one != other and _NO_ID not in (one, other)
+def _differ(topic_id: str, other_id: str) -> bool:
+    """Returns whether two ids belong to different topics. The placeholder id of a broker without topic ids matches any id."""
+    return topic_id != other_id and _NO_ID not in (topic_id, other_id)
 
 
 class Note(NamedTuple):
-    """Says what a committed offset belongs to. Empty values are not known."""
+    """The metadata of a committed Kafka offset: the topic and the database that it belongs to. Empty values are unknown."""
 
     log: str = ""
     """The topic's id."""
@@ -74,14 +74,14 @@ class Note(NamedTuple):
 
 
 class StoredPosition(NamedTuple):
-    """A committed position and its note. ``offset`` is -1 if there is none."""
+    """A committed Kafka offset with its metadata. ``offset`` is -1 if none was committed."""
 
     offset: int
     note: Note
 
 
 def encode(note: Note, commit_id: str = "") -> str:
-    """Returns the text for ``note``. Raises ConfigError if it is longer than a broker accepts."""
+    """Encodes ``note`` as the JSON metadata of an offset commit. Raises ConfigError if it is longer than a broker accepts."""
     fields = note._asdict() | {"commit": commit_id}
     text = json.dumps({name: value for name, value in fields.items() if value}, separators=(",", ":"))
     if len(text) > METADATA_BYTES_MAX:
@@ -90,14 +90,14 @@ def encode(note: Note, commit_id: str = "") -> str:
 
 
 def decode(metadata: str | None) -> Note:
-    """Reads a text that ``encode`` wrote. Any other text gives an empty note."""
+    """Parses the metadata of a committed offset. Text that ``encode`` did not write gives empty fields."""
     try:
-        found = json.loads(metadata or "{}")
+        fields = json.loads(metadata or "{}")
     except (ValueError, RecursionError):
         return Note()
-    if not isinstance(found, dict):
+    if not isinstance(fields, dict):
         return Note()
-    return Note(*(value if isinstance(value := found.get(name), str) else "" for name in Note._fields))
+    return Note(*(value if isinstance(value := fields.get(name), str) else "" for name in Note._fields))
 
 
 Answers = Mapping[str, "futures.Future[Any]"]
@@ -107,27 +107,27 @@ def ids_of(answers: Answers) -> dict[str, str]:
     """Returns the id of each topic that exists. Raises KafkaException if the broker does not answer."""
     if futures.wait(answers.values(), time_left(2 * _REQUEST_S)).not_done:
         raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
-    found = {}
+    topic_ids = {}
     for name, answer in answers.items():
         try:
-            found[name] = str(answer.result().topic_id)
+            topic_ids[name] = str(answer.result().topic_id)
         except KafkaException as error:
             if error_of(error).code() != KafkaError.UNKNOWN_TOPIC_OR_PART:
                 raise
-    return found
+    return topic_ids
 
 
 class TopicIds:
-    """Keeps the ids of the topics that one member reads, to notice a topic that was deleted and created again.
+    """Tracks the ids of the topics that one member reads, to detect a topic that was deleted and created again.
 
-    The client does not notice: it goes on at its old offset in the new topic, and skips the records before. So records are
-    delivered only while the topics' ids are known to be the same. ``ask`` sends the question and returns at once.
+    The Kafka client does not notice that: it goes on at its old offset in the new topic, and skips the records before it. So
+    records are delivered only while the ids are known to be unchanged. ``ask`` requests the ids without waiting.
     """
 
     def __init__(self, ask: Callable[[Sequence[str]], Answers]) -> None:
         self.known: dict[str, str] = {}
         self.failure: KafkaException | None = None
-        """Why the latest question of ``anew`` got no answer."""
+        """Why the latest request of ``anew`` failed."""
         self._ask = ask
         self._asked: Answers | None = None
         self._asked_at = self._same_at = 0.0
@@ -136,9 +136,9 @@ class TopicIds:
         """Waits for the ids of ``topics``, and returns how many partitions each has. Raises KafkaException if the broker does
         not answer."""
         answers = self._ask(list(dict.fromkeys(topics)))
-        found = ids_of(answers)
-        self.known |= found
-        return {topic: len(answers[topic].result().partitions) for topic in found}
+        topic_ids = ids_of(answers)
+        self.known |= topic_ids
+        return {topic: len(answers[topic].result().partitions) for topic in topic_ids}
 
     def anew(self, *, waiting: bool, timeout_s: float) -> list[str] | None:
         """Returns the topics that were created again since the last answer, or None while that is not known. ``waiting`` says
@@ -152,13 +152,13 @@ class TopicIds:
             return None
         asked, self._asked = self._asked, None
         try:
-            found = ids_of(asked)
+            topic_ids = ids_of(asked)
         except KafkaException as error:
             self.failure = KafkaException(error_of(error))  # without the traceback, which would keep the client alive
             return None
         self._same_at, self.failure = self._asked_at, None
-        anew = [topic for topic, id in found.items() if _differ(self.known[topic], id)]
-        self.known |= found
+        anew = [topic for topic, id in topic_ids.items() if _differ(self.known[topic], id)]
+        self.known |= topic_ids
         return anew
 
 
@@ -166,8 +166,8 @@ def first_offsets(client: Consumer, partitions: Sequence[Partition], start: Star
     """Returns where a new group begins in each partition. Raises KafkaException if the broker does not answer."""
     if isinstance(start.at, str):
         return offsets_at(client, partitions, OFFSET_BEGINNING if start.at == "earliest" else OFFSET_END)
-    found = offsets_at(client, partitions, int(start.at.timestamp() * 1000))
-    return found | offsets_at(client, [partition for partition, offset in found.items() if offset < 0], OFFSET_END)
+    offsets = offsets_at(client, partitions, int(start.at.timestamp() * 1000))
+    return offsets | offsets_at(client, [partition for partition, offset in offsets.items() if offset < 0], OFFSET_END)
 
 
 def offsets_at(client: Consumer, partitions: Sequence[Partition], at: int) -> dict[Partition, int]:
@@ -177,10 +177,10 @@ def offsets_at(client: Consumer, partitions: Sequence[Partition], at: int) -> di
 
     def ask(left_s: float) -> dict[Partition, int]:
         asked = [TopicPartition(*partition, at) for partition in partitions]
-        found = client.offsets_for_times(asked, timeout=left_s)
-        if wrong := next((one.error for one in found if one.error is not None), None):
-            raise KafkaException(wrong)
-        return {Partition(one.topic, one.partition): one.offset for one in found}
+        results = client.offsets_for_times(asked, timeout=left_s)
+        if partition_error := next((result.error for result in results if result.error is not None), None):
+            raise KafkaException(partition_error)
+        return {Partition(result.topic, result.partition): result.offset for result in results}
 
     return retry_on(NO_LEADER, ask, _REQUEST_S)
 
@@ -203,16 +203,16 @@ class Positions:
     def _stored(self, partitions: Sequence[Partition]) -> dict[Partition, StoredPosition]:
         """Returns the committed positions. Raises KafkaException if the broker does not answer, and ConfigError if one was
         committed for another database."""
-        found = {
+        positions = {
             Partition(p.topic, p.partition): StoredPosition(max(-1, p.offset), decode(p.metadata))
             for p in self._committed(partitions)
         }
-        for stored in found.values():
+        for stored in positions.values():
             check_claim(self._group, stored.note.owner, self._database)
-        return found
+        return positions
 
-    def _lies_here(self, topic: str, stored: StoredPosition) -> bool:
-        """Returns whether the position is one of the topic as it is now, not of a deleted topic with the same name."""
+    def _belongs_to_current_topic(self, topic: str, stored: StoredPosition) -> bool:
+        """Returns whether the stored position belongs to the current topic, and not to a deleted topic with the same name."""
         return stored.offset >= 0 and not (stored.note.log and _differ(stored.note.log, self._topic_ids.get(topic, "")))
 
     def commit(self, positions: Mapping[Partition, int], *, wait: bool) -> None:
@@ -231,7 +231,8 @@ class Positions:
         if not wait:
             self._client.commit(offsets=offsets, asynchronous=True)
             return
-        self._committed(list(positions)[:1])  # without a connection, the client would keep the commit and send it much later
+        # Check the connection first. Without one, the client would queue the commit and send it much later.
+        self._committed(list(positions)[:1])
         self._client.commit(offsets=offsets, asynchronous=True)
         if not all(commit_id in (stored.metadata or "") for stored in self._committed(list(positions))):
             raise KafkaException(
@@ -248,20 +249,20 @@ class Positions:
         ``counts`` has the number of partitions of each topic. The client must not be asked for it: after ``list_topics`` inside
         a callback, the next callback of the same poll aborts the process. Raises KafkaException if the broker does not answer.
         """
-        found: dict[Partition, int] = {}
+        offsets: dict[Partition, int] = {}
         by_topic: dict[str, list[Partition]] = defaultdict(list)
         known = set(start.known)
         for partition, stored in self._stored(given).items():
-            if self._lies_here(partition.topic, stored):
-                found[partition] = stored.offset
+            if self._belongs_to_current_topic(partition.topic, stored):
+                offsets[partition] = stored.offset
                 continue
             by_topic[partition.topic].append(partition)
             if stored.offset >= 0:
                 known.add(partition.topic)
         deadline = time.monotonic() + time_left(_OTHERS_S) / 2
         for topic, missing in by_topic.items():
-            found |= self._start_topic(topic, counts.get(topic, 0), missing, StartAt() if topic in known else start, deadline)
-        return found
+            offsets |= self._start_topic(topic, counts.get(topic, 0), missing, StartAt() if topic in known else start, deadline)
+        return offsets
 
     def _start_topic(
         self, topic: str, count: int, missing: list[Partition], start: StartAt, deadline: float
@@ -269,12 +270,18 @@ class Positions:
         partitions = [Partition(topic, number) for number in range(count)] or missing
         while True:
             stored = {
-                partition: one.offset for partition, one in self._stored(partitions).items() if self._lies_here(topic, one)
+                partition: position.offset
+                for partition, position in self._stored(partitions).items()
+                if self._belongs_to_current_topic(topic, position)
             }
             if stored or Partition(topic, 0) in missing or time.monotonic() >= deadline:
                 break
             time.sleep(_LOOK_AGAIN_S)  # the member that has partition 0 is about to store the positions of all
-        added = [one for one in partitions if one in missing and one not in stored] if stored else partitions
+        added = (
+            [partition for partition in partitions if partition in missing and partition not in stored]
+            if stored
+            else partitions
+        )
         if stored and added:
             LOG.info("partitions_added", topic=topic, partitions=[partition.number for partition in added])
         positions = first_offsets(self._client, added, StartAt() if stored else start)

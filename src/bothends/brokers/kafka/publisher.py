@@ -34,13 +34,13 @@ from bothends.errors import Blame, PublishError
 __all__ = ["KafkaPublisher"]
 
 PUSH_S, PUSH_MAX = 0.001, 256
-"""A push takes at most this many seconds. With more than this many unreported records there is none."""
+"""The longest flush in seconds, and the number of unreported records above which ``poll`` does not flush."""
 _ABANDON_S = 0.9
-"""Must be shorter than a relay may wait before it renews its lease."""
+"""Seconds that ``abandon`` may take. Must be shorter than a relay may wait before it renews its lease."""
 
 
 class _Batch:
-    """A batch that is not reported yet."""
+    """A batch that was given to the Kafka publisher and has not been reported yet."""
 
     __slots__ = ("delivered", "failures", "lost", "number", "records", "refused")
 
@@ -62,7 +62,8 @@ def _content(topic: str, key: bytes | None, value: bytes | None) -> tuple[str, b
 
 
 class KafkaPublisher:
-    """Implements ``contract.Publisher``. ``throttles``: the broker answers POLICY_VIOLATION when it is overloaded."""
+    """Publishes batches to Kafka. Implements ``contract.Publisher``. ``throttles`` says that the broker answers
+    POLICY_VIOLATION when it is overloaded, as Event Hubs does."""
 
     def __init__(
         self, url: str, settings: dict[str, Any], name: str, batch_size: BatchSize, *, throttles: bool = False
@@ -85,7 +86,8 @@ class KafkaPublisher:
         self._culprit: PublishError | None = None
         self._fatal: PublishError | None = None
         self._rest: tuple[_Batch, int] | None = None
-        """A batch that is only partly handed over, and the index of its first record that waits for room in the client."""
+        """A batch that is only partly handed over, and the index of its first record that waits for space in the client's
+        queue."""
 
     # Handing over
 
@@ -126,8 +128,8 @@ class KafkaPublisher:
             self._end(entry)
 
     def _hand_over(self, entry: _Batch, at: int) -> None:
-        """Hands over the records from index ``at`` on. If the client is full, the rest waits in ``_rest`` until reports have
-        made room. Never waits for the broker."""
+        """Passes the batch's records to the Kafka producer, from index ``at`` on. If the producer's queue is full, the
+        remaining records wait in ``_rest`` until delivery reports have freed space. Never waits for the broker."""
         self._rest = None
         producer = self._client()
         if self._culprit is None and self._fatal is None:
@@ -187,7 +189,7 @@ class KafkaPublisher:
                     reason="invalid",
                 )
 
-    # Hearing back
+    # Delivery reports
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
         producer = self._client()
@@ -214,8 +216,8 @@ class KafkaPublisher:
         self._call_back(lambda: producer.poll(timeout_s))
 
     def _call_back(self, wait: Callable[[], object]) -> None:
-        """Runs ``wait``, in which the client calls its callbacks. A fatal error of the client is raised there instead of being
-        reported to a callback."""
+        """Runs ``wait``, during which the Kafka client calls its callbacks. The client raises a fatal error there instead of
+        passing it to a callback, so that error is caught and stored."""
         try:
             wait()
         except KafkaException as error:

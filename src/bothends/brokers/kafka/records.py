@@ -47,8 +47,8 @@ def record_of(message: Message, settings: dict[str, Any], log: str) -> Record:
 def records_of(
     partition: Partition, messages: Sequence[Message], settings: dict[str, Any], log: str
 ) -> tuple[list[Record], OSError | None]:
-    """Returns the records of one partition's messages up to the first that cannot be fetched again, and why it cannot. It goes
-    field by field, so that most loops run in C."""
+    """Converts one partition's Kafka messages into records. Stops at the first message whose headers need a second fetch that
+    fails, and returns that error too. It works field by field, so that most loops run in C."""
     offsets: Any = map(Message.offset, messages)
     origins = list(map(position_of, zip(repeat(partition.topic), repeat(partition.number), offsets)))
     headers: list[Any] = []  # the client's stub also declares types that only producers use
@@ -62,8 +62,8 @@ def records_of(
     except OSError as error:
         failure = error
     if not all(map(_VALUE, chain.from_iterable(headers))):  # one may be None
-        headers = [some and [(name, value or b"") for name, value in some] for some in headers]
-    times = [at_ms if kind else -1 for kind, at_ms in map(Message.timestamp, messages)]
+        headers = [pairs and [(name, value or b"") for name, value in pairs] for pairs in headers]
+    times = [at_ms if timestamp_type else -1 for timestamp_type, at_ms in map(Message.timestamp, messages)]
     keys, values = map(Message.key, messages), map(Message.value, messages)
     return list(map(Record, origins, keys, values, headers, times, repeat(log))), failure
 
@@ -88,18 +88,19 @@ def _read_headers(library: ctypes.CDLL, message: Any) -> list[tuple[str, bytes]]
     headers = ctypes.c_void_p()
     if library.rd_kafka_message_headers(message, ctypes.byref(headers)):
         return []
-    found = []
+    pairs = []
     name, value, size = ctypes.c_char_p(), ctypes.c_void_p(), ctypes.c_size_t()
     for index in map(ctypes.c_size_t, range(_HEADERS_MAX)):
         if library.rd_kafka_header_get_all(headers, index, ctypes.byref(name), ctypes.byref(value), ctypes.byref(size)):
             break
         data = ctypes.string_at(value.value, size.value) if value.value else b""
-        found.append(((name.value or b"").decode("utf-8", "surrogateescape"), data))
-    return found
+        pairs.append(((name.value or b"").decode("utf-8", "surrogateescape"), data))
+    return pairs
 
 
 def _log_in(library: ctypes.CDLL, client: ctypes.c_void_p, settings: dict[str, Any]) -> None:
-    """Gives ``client`` the token of the other clients, if they have one. If it refuses the token, the record cannot be read."""
+    """Gives the raw librdkafka ``client`` the OAuth token of the other clients, if they use one. If it refuses the token, the
+    record cannot be read."""
     if (token := token_of(settings)) is not None:
         texts = [text.encode() for pair in token.extensions.items() for text in pair]
         library.rd_kafka_oauthbearer_set_token(

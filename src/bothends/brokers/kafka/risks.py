@@ -1,4 +1,4 @@
-"""Reads the settings of a topic. Servers that speak Kafka's protocol may lack any of them."""
+"""Derives a Kafka topic's retention and risks from its settings. Kafka-compatible servers may lack any of these settings."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ _EVENT_BYTES = 910_000
 
 
 def window_of(topic: str, settings: Mapping[str, str]) -> Window:
-    """Computes the window, which has no limit if a setting is missing. A limit by size can only make it shorter."""
+    """Returns how long a topic with these settings can still deliver a record. There is no limit if a setting is missing. A
+    limit by size can only shorten the time."""
     keep_ms, segment_ms, policy = map(settings.get, _WINDOW)
     if not (keep_ms and segment_ms and policy) or int(keep_ms) < 0 or int(segment_ms) < 0 or "compact" in policy:
         return Window(topic, None)

@@ -48,8 +48,8 @@ _ASK_S, _ASK_EVERY_S = 0.2, 1.0
 _CLIENT_TICK_S = 0.001
 """The client waits whole milliseconds. Asked to wait for less, it returns at once, and a loop around it would spin."""
 _LEAVE_S, _LEAVE_STEP_S = 1.0, 0.01
-"""Seconds for which records stay with the client while all partitions are paused. Not for longer, since the client's reports of
-errors wait behind them."""
+"""Seconds for which records stay in the client while all partitions are paused, and the sleep between two polls meanwhile. The
+first is short, because the client's error reports queue up behind the records."""
 _BUFFER_RECORDS_MIN, _BUFFER_RECORDS_MAX, _BUFFERS_RECORDS = 2_000, 20_000, 80_000
 _BUFFER_BYTES_MAX = 4 * 1024 * 1024
 """Limits of one partition's buffer, which gets its share of ``_BUFFERS_RECORDS``. A full one stops the client's fetching, which
@@ -97,8 +97,8 @@ def _size_of(messages: list[Message]) -> int:
 
 
 class KafkaSubscription(OffsetSubscription):
-    """Implements ``contract.Subscription``. With ``at_most_once`` each delivery needs a commit, and deliveries are
-    ``commit_every_s`` apart."""
+    """Reads topics as one member of a Kafka consumer group. Implements ``contract.Subscription``. With ``at_most_once``, each
+    delivery needs a commit first, and deliveries are at least ``commit_every_s`` apart."""
 
     def __init__(
         self,
@@ -124,7 +124,8 @@ class KafkaSubscription(OffsetSubscription):
         """Whether the client has lost every connection, and when the broker is asked again."""
         self._buffers: dict[Partition, _Buffer] = {}
         self._header_bytes = _BUFFER_BYTES_MAX // _BUFFER_RECORDS_MIN
-        """The size of the last delivered record's headers. It stands for those in the buffers, which are not read yet."""
+        """The size of the last delivered record's headers. It is the estimate for buffered messages, whose headers are not read
+        yet."""
         self._wanted_at = 0.0
         """When a partition was last found not to be paused."""
         self._stopped: set[Partition] = set()
@@ -177,8 +178,8 @@ class KafkaSubscription(OffsetSubscription):
                 self._fetch(room - ready, 0.0 if ready else left_s)
             records = self._hand_out(room) if self._may_commit(deadline) and self._same_topics(deadline) else []
             if not records and self._trouble is not None:
-                trouble, self._trouble = self._trouble, None
-                raise trouble
+                error, self._trouble = self._trouble, None
+                raise error
             if records or time.monotonic() > deadline - _CLIENT_TICK_S:
                 return records
 
@@ -206,8 +207,8 @@ class KafkaSubscription(OffsetSubscription):
             outages.back(self._server, self._group)
 
     def _same_topics(self, deadline: float) -> bool:
-        """Starts over in topics that were created again. Returns False while that is not known; fetched records wait until it
-        is."""
+        """Returns whether the topics' ids are confirmed, and starts over in topics that were deleted and created again. Fetched
+        records are held back while this returns False."""
         before = self._topics.failure
         anew = self._topics.anew(waiting=self._ready() > 0, timeout_s=max(0.0, deadline - time.monotonic()))
         if (failure := self._topics.failure) is not before:
@@ -260,8 +261,8 @@ class KafkaSubscription(OffsetSubscription):
     def _take_over(self, messages: list[Message]) -> None:
         """Moves messages into the buffers. The client will not return them again, so errors must wait until all are there."""
         at, failures = 0, map(is_not, map(Message.error, messages), repeat(None))
-        kinds = zip(map(Message.topic, messages), map(Message.partition, messages), failures, strict=True)
-        for (topic, number, failed), same in groupby(kinds):
+        group_keys = zip(map(Message.topic, messages), map(Message.partition, messages), failures, strict=True)
+        for (topic, number, failed), same in groupby(group_keys):
             partition, run = Partition(topic or "", number or 0), messages[at : (at := at + len(list(same)))]
             if failed:
                 for message in run:
@@ -279,7 +280,10 @@ class KafkaSubscription(OffsetSubscription):
                 counts[partition] = min(wanted, len(buffer.messages))
                 wanted -= counts[partition]
         if self._at_most_once and counts:  # the position behind the records must be stored before they are delivered
-            ends = {one: (self._buffers[one].messages[count - 1].offset() or 0) + 1 for one, count in counts.items()}
+            ends = {
+                partition: (self._buffers[partition].messages[count - 1].offset() or 0) + 1
+                for partition, count in counts.items()
+            }
             self._commit_at = time.monotonic() + self._commit_every_s
             with blaming(self._url):
                 self._positions.commit(ends, wait=True)
@@ -351,10 +355,10 @@ class KafkaSubscription(OffsetSubscription):
             self._offsets.stored(positions)
 
     def _pass_markers(self) -> None:
-        """Moves positions over what follows the last record: markers of transactions, and aborted records. Else they would
-        count as lag, and as lost once retention has removed them."""
-        reached = {one: self._ends.pop(one) for one in list(self._ends) if one not in self._buffers}
-        ends = {one: end for one, end in reached.items() if end > self._offsets.next(one)}
+        """Advances positions past the transaction markers and aborted records that follow a partition's last record. Otherwise
+        they would count as lag, and as lost once retention has removed them."""
+        reached = {partition: self._ends.pop(partition) for partition in list(self._ends) if partition not in self._buffers}
+        ends = {partition: end for partition, end in reached.items() if end > self._offsets.next(partition)}
         if ends and self._at_most_once:
             try:
                 self._positions.commit(ends, wait=True)
@@ -362,7 +366,9 @@ class KafkaSubscription(OffsetSubscription):
                 LOG.debug("position_not_stored", server=self._url, error=error)
                 self._ends |= ends
                 return
-        for partition, end in ends.items():  # as a record that is settled at once: those before it still hold the position back
+        # Treat the skipped range as a record that is acknowledged at once. Unacknowledged records before it still hold the
+        # position back.
+        for partition, end in ends.items():
             self._offsets.hand_out(partition, end - 1)
             self._offsets.settle(partition, end - 1)
 
@@ -379,7 +385,7 @@ class KafkaSubscription(OffsetSubscription):
                 self._offsets.not_stored(Partition(partition.topic, partition.partition))
             refusal = partition.error or error
             if refusal is not None:
-                self._trouble = self._trouble or self._misfit(refusal)
+                self._trouble = self._trouble or self._config_error_for(refusal)
             if refusal is not None and refusal.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
                 # A new group stores its positions before it fetches, so no fetch would ever tell of the missing right.
                 self._trouble = self._trouble or publish_error(refusal, f"topic {partition.topic!r}", right="Read")
@@ -433,14 +439,14 @@ class KafkaSubscription(OffsetSubscription):
         try:
             positions = self._positions.starting(partitions, self._start, counts)
         except KafkaException as error:
-            if (refusal := self._misfit(error_of(error))) is not None:
+            if (refusal := self._config_error_for(error_of(error))) is not None:
                 raise refusal from error
             raise
         self._start = replace(self._start, known=self._start.known | topics)
         return positions
 
     def _learn(self, topics: set[str]) -> dict[str, int]:
-        """Returns how many partitions each topic has. Starts over in those that have another id than before."""
+        """Refreshes the topics' ids, and returns each topic's partition count. Starts over in topics whose id has changed."""
         before = dict(self._topics.known)
         counts = self._topics.learn(list(topics))
         for topic in topics & before.keys():
@@ -511,7 +517,7 @@ class KafkaSubscription(OffsetSubscription):
         if error.code() == KafkaError._ALL_BROKERS_DOWN:
             self._away = True
 
-    def _misfit(self, error: KafkaError) -> ConfigError | None:
+    def _config_error_for(self, error: KafkaError) -> ConfigError | None:
         """Returns the error for a server setting with which this member can never work. The client would try for ever."""
         if error.code() == KafkaError.INVALID_SESSION_TIMEOUT:
             return ConfigError(
@@ -534,7 +540,7 @@ class KafkaSubscription(OffsetSubscription):
             return
         if error.code() in _NO_POSITION and topic is not None and number is not None:
             self._lost(Partition(topic, number))
-        if (misfit := self._misfit(error)) is not None:
+        if (misfit := self._config_error_for(error)) is not None:
             raise misfit
         if error.code() == KafkaError._FATAL:
             # The client does not tell the cause. With this group protocol a consumer has only one fatal error.
@@ -581,7 +587,8 @@ class KafkaSubscription(OffsetSubscription):
         }
 
     def close(self, *others: KafkaSubscription) -> None:
-        """Also closes ``others`` of the same group. All commit before any leaves: a group that rebalances refuses that."""
+        """Stores the positions and leaves the group, together with the ``others`` of the same group. All members commit before
+        any leaves, because a group that is rebalancing refuses commits."""
         if self._closed:
             return
         deadline = time.monotonic() + _CLOSE_S

@@ -1,8 +1,8 @@
-"""Shares the broker, its publishers and its group members among brokers that keep a partitioned log.
+"""Provides the broker, publisher and group member classes that all brokers with a partitioned log share.
 
-A new adapter chooses its base by what its server keeps:
+A new adapter chooses its base class by what its server stores:
 
-- records and consumer groups: ``LogBroker``, with a ``Log`` (the embedded and the memory broker).
-- records only: ``RecordsBroker``, with ``Records`` (Redis and RabbitMQ).
-- a client library that does all of it: none; it implements ``contract.Broker`` itself (Kafka).
+- records and consumer groups: ``LogBroker``, with a ``RecordLogWithGroups`` (the embedded and the memory broker).
+- records only: ``RecordsBroker``, with a ``RecordLog`` (PostgreSQL, Redis and RabbitMQ).
+- a client library that does all of it: none; the adapter implements ``contract.Broker`` itself (Kafka).
 """

@@ -1,4 +1,4 @@
-"""Wakes resting poll threads when they are needed. One thread asks for all, which costs less than each waking up to ask."""
+"""Wakes idle poll threads when they are needed. One thread checks for all, which is cheaper than each waking up to check."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ _ASK_EVERY_S = 0.1
 
 
 class Alarm:
-    """Has a thread while somebody rests."""
+    """Checks the wake-up conditions of idle poll threads ten times a second. Its thread runs only while a poll thread is
+    idle."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -24,7 +25,8 @@ class Alarm:
 
     @contextmanager
     def set(self, is_needed: Callable[[], bool], wake: Callable[[], None]) -> Iterator[None]:
-        """Calls ``wake`` once ``is_needed`` is true, until the block ends. Neither may wait."""
+        """While the block runs, calls ``wake`` whenever a periodic check finds ``is_needed()`` true. Neither callback may
+        block."""
         with self._lock:
             if not self._runs:
                 threading.Thread(target=self._run, name="bothends-alarm", daemon=True, **empty_context()).start()

@@ -33,11 +33,12 @@ _RETENTION_DAYS = 7.0
 
 
 class LogBroker(ABC):
-    """Implements ``contract.Broker`` for a broker that keeps its groups. A subclass implements ``open_records``."""
+    """The base class for brokers that store a partitioned log and their own consumer groups. It implements ``contract.Broker``,
+    and a subclass implements ``open_records``."""
 
     features = Features()
     _may_share_database = False
-    """Whether the log may be in the database of its groups, so that one failover takes both back."""
+    """Whether the log may be in the same database as its consumer groups, so that one failover rolls both back."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -47,7 +48,8 @@ class LogBroker(ABC):
 
     @abstractmethod
     def open_records(self) -> Records:
-        """Opens the records for one more publisher, member or operator. A broker that keeps its groups returns a ``Log``."""
+        """Opens the record log for one more publisher, member or operator. A broker that stores its own consumer groups returns
+        a ``RecordLogWithGroups``."""
 
     def _open_member(self, *, at_most_once: bool) -> tuple[Records, Membership]:
         log = cast(Log, self.open_records())
@@ -93,12 +95,12 @@ class LogBroker(ABC):
         at_most_once: bool = False,
         database: DatabaseId | None = None,
     ) -> Subscription:
-        who = Member(group, member or f"anonymous-{uuid.uuid4().hex}", tuple(dict.fromkeys(topics)), start, database)
+        group_member = Member(group, member or f"anonymous-{uuid.uuid4().hex}", tuple(dict.fromkeys(topics)), start, database)
         records, groups = self._open_member(at_most_once=at_most_once)
         return LogSubscription(
             records,
             groups,
-            who,
+            group_member,
             self._alarm,
             url=self.url,
             assigned=assigned,
@@ -109,12 +111,12 @@ class LogBroker(ABC):
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:
         with self._using:
-            found = self._records.topic(name)
-        return TopicState("ok", found.partitions) if found else TopicState("missing", detail="there is no such topic")
+            metadata = self._records.topic(name)
+        return TopicState("ok", metadata.partitions) if metadata else TopicState("missing", detail="there is no such topic")
 
     def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
         with self._using:
-            return {name: found.id for name, found in topics_of(self._records, names).items()}
+            return {name: metadata.id for name, metadata in topics_of(self._records, names).items()}
 
     def create_topic(self, name: str, partitions: int) -> bool:
         if not 1 <= partitions <= PARTITIONS_MAX:
@@ -128,20 +130,20 @@ class LogBroker(ABC):
 
     def window(self, topic: str) -> Window:
         with self._using:
-            found = self._records.topic(topic)
-            return Window(topic, found.keep_s if found else None)
+            metadata = self._records.topic(topic)
+            return Window(topic, metadata.keep_s if metadata else None)
 
     def risks(self, topic: str | None = None) -> list[Risk]:
         return []
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
-        found = []
+        lags = []
         with self._using:
             for topic in dict.fromkeys(topics):
                 positions = self._positions(group, topic)
                 for number, (low, high) in enumerate(self._records.ends(topic)):
-                    found.append(Lag(topic, number, positions.get(number, -1), low, high))
-        return found
+                    lags.append(Lag(topic, number, positions.get(number, -1), low, high))
+        return lags
 
     def _positions(self, group: str, topic: str) -> dict[int, int]:
         return self._groups.positions(group, topic)
@@ -168,8 +170,8 @@ class LogBroker(ABC):
             return self._groups.abandoned()
 
     def _when_empty(self, group: str, change: Callable[[], bool]) -> None:
-        """Repeats ``change`` until it succeeds. A member that died counts as live until its lease ends, so this waits that
-        long before it raises ConfigError."""
+        """Repeats ``change``, which needs a group without live members, until it returns True. A member that died counts as
+        live until its lease ends, so this waits that long before it raises ConfigError."""
         deadline = time.monotonic() + LEASE_S + 1.0
         while True:
             with self._using:
@@ -197,9 +199,9 @@ class LogBroker(ABC):
 
     def close(self) -> None:
         with self._using:
-            own, self._own = self._own, None
-            if own is not None:
-                own.close()
+            records, self._own = self._own, None
+            if records is not None:
+                records.close()
 
 
 class RecordsBroker(LogBroker):
@@ -217,10 +219,10 @@ class RecordsBroker(LogBroker):
         share one connection to it."""
         with self._using:
             if id(store) not in self._grouped:
-                one = copy.copy(self)
-                RecordsBroker.__init__(one, self.url)
-                one._store, one._memberships = store, Memberships(store, one.open_records)
-                self._grouped[id(store)] = one
+                broker = copy.copy(self)
+                RecordsBroker.__init__(broker, self.url)
+                broker._store, broker._memberships = store, Memberships(store, broker.open_records)
+                self._grouped[id(store)] = broker
             return self._grouped[id(store)]
 
     def _members(self) -> Memberships:
@@ -247,13 +249,14 @@ class RecordsBroker(LogBroker):
         super().close()
         with self._using:
             grouped = list(self._grouped.values())
-        for one in (self._memberships, *grouped):
-            if one is not None:
-                one.close()
+        for resource in (self._memberships, *grouped):
+            if resource is not None:
+                resource.close()
 
 
 def keep_s_of(options: dict[str, Any], url: str) -> float | None:
-    """Takes ``retention_days`` out of a URL's options. Returns the seconds that new topics keep records; None: for ever."""
+    """Removes ``retention_days`` from a URL's options, and returns it in seconds. None means that new topics keep their records
+    for ever."""
     try:
         days = float(options.pop("retention_days", _RETENTION_DAYS))
     except ValueError:

@@ -1,4 +1,4 @@
-"""Keeps consumer groups in a database, for brokers that keep none. ``memberships.py`` does so for running members."""
+"""Stores consumer groups in a database, for brokers that have none. ``memberships.py`` does the same for running members."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _CLOSE_S = 0.5
 
 
 def assignment_of(member: Member, logs: Sequence[TopicLog], share: GroupShare, shift: int = 0) -> Assignment:
-    """``shift`` is added to the stored epochs."""
+    """Converts the database's answer to a heartbeat into the member's assignment. ``shift`` is added to the stored epochs."""
     topics = {log: topic for topic, log, _ in logs}
     return Assignment(
         {Partition(topics[log], number): Claim(log, epoch + shift, at) for log, number, epoch, at in share.mine},
@@ -40,7 +40,8 @@ def assignment_of(member: Member, logs: Sequence[TopicLog], share: GroupShare, s
 
 
 class GroupsInRows(ABC):
-    """Implements ``log.Groups`` over ``GroupRows``. A subclass says how their steps are run."""
+    """Implements ``ConsumerGroupStore`` with the step functions of ``GroupRows``. A subclass decides on which connection they
+    run."""
 
     beat_s = 1.0
 
@@ -51,7 +52,7 @@ class GroupsInRows(ABC):
 
     @abstractmethod
     def _run(self, steps: Steps[T]) -> T:
-        """Runs ``steps`` on the database that has the groups."""
+        """Runs ``steps`` on the database that stores the consumer groups, and returns their result."""
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> bool:
         if adopt and not self._run(self._rows.is_deserted(group, lease_s=LEASE_S)):
@@ -68,7 +69,11 @@ class GroupsInRows(ABC):
     def beat(self, member: Member, known: Container[str]) -> Assignment:
         if member.database is not None and time.monotonic() >= self._checked_at.get(member.group, 0.0) + OWNER_EVERY_S:
             self.claim(member.group, member.database)
-        logs = [TopicLog(name, found.id, found.partitions) for name in member.topics if (found := self._records.topic(name))]
+        logs = [
+            TopicLog(name, metadata.id, metadata.partitions)
+            for name in member.topics
+            if (metadata := self._records.topic(name))
+        ]
         self._logs |= {topic: log for topic, log, _ in logs}
         share = self._share(member, logs)
         if share.missing:
@@ -84,14 +89,14 @@ class GroupsInRows(ABC):
         return share
 
     def _begin(self, member: Member, log: TopicLog, *, anew: bool) -> None:
-        """Stores first positions for partitions that have none. A group that is new to the topic begins as its member
-        declares, else at the first record."""
+        """Stores start positions for the topic's partitions that have none. A group that is new to the topic starts where its
+        member's ``start`` says. Any other starts at the first record."""
         known = anew or self._run(self._rows.has_read(member.group, log.topic))
         offsets = first_offsets(self._records, log.topic, StartAt() if known else member.start)
         self._run(self._rows.begin(member.group, log.topic, log.log, {p.number: offset for p, offset in offsets.items()}))
 
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
-        rows = [LogPosition(log, one.number, epoch, at) for one, (log, epoch, at) in claims.items()]
+        rows = [LogPosition(log, partition.number, epoch, at) for partition, (log, epoch, at) in claims.items()]
         stored = self._run(self._rows.store(group, rows))
         return {partition for partition, claim in claims.items() if (claim.log, partition.number) in stored}
 
@@ -106,15 +111,17 @@ class GroupsInRows(ABC):
         self._run(self._rows.leave(member.group, member.token))
 
     def positions(self, group: str, topic: str) -> dict[int, int]:
-        found = self._records.topic(topic)
-        return {one.number: one.position for one in self._run(self._rows.positions(group)) if found and one.log == found.id}
+        metadata = self._records.topic(topic)
+        return {
+            row.number: row.position for row in self._run(self._rows.positions(group)) if metadata and row.log == metadata.id
+        }
 
     def set_position(self, group: str, position: RecordPosition) -> bool:
         topic, number, offset = position
-        found = self._records.topic(topic)
-        if found is None or number >= found.partitions:
+        metadata = self._records.topic(topic)
+        if metadata is None or number >= metadata.partitions:
             raise PublishError(f"topic {topic!r} has no partition {number}", blame=Blame.TOPIC, reason="unknown_topic")
-        return self._run(self._rows.set_position(group, topic, found.id, number, offset, lease_s=LEASE_S))
+        return self._run(self._rows.set_position(group, topic, metadata.id, number, offset, lease_s=LEASE_S))
 
     def forget(self, group: str) -> bool:
         if not self._run(self._rows.forget(group, lease_s=LEASE_S)):
@@ -124,19 +131,21 @@ class GroupsInRows(ABC):
 
 
 class GroupsConnection:
-    """Lends one connection to the database of the groups, to one thread at a time. The first use opens it."""
+    """Shares one connection to the database that stores the consumer groups, with one thread at a time. The first use opens
+    it."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
         self.server: str | None = None
-        """The database's server, as of the latest answer that named it."""
+        """The identity of the database server, from the latest answer that included it."""
         self.failovers = 0
-        """How often that has changed."""
+        """How often ``server`` has changed."""
         self._connection: Connection | None = None
         self._turn = threading.Lock()
 
     def run(self, steps: Steps[T]) -> T:
-        """Raises StoreUnavailable if the database cannot be used."""
+        """Runs ``steps`` on the shared connection, and reconnects first if needed. Raises StoreUnavailable if the database
+        cannot be used."""
         where = f"consumer groups are kept in {mask(self.store.url)}"
         if not self._turn.acquire(timeout=2 * max(LEASE_S, 1.0)):
             raise StoreUnavailable(f"{where}, which does not answer")
@@ -147,6 +156,7 @@ class GroupsConnection:
                 self.heard_from(run(self.store.sessions.server(), self._connection))
             return run(steps, self._connection)
         except Exception as error:
+            # A lock conflict leaves the connection usable. After any other error, the next call reconnects.
             if (fault := fault_of(error)) is not StoreFault.CONTENTION:
                 self._drop()
             if fault is None:
@@ -158,8 +168,10 @@ class GroupsConnection:
             self._turn.release()
 
     def heard_from(self, server: str | None) -> None:
+        """Records which database server has answered, and counts a failover if it is not the previous one."""
         if server is not None:
-            self.failovers += self.server not in (None, server)
+            if self.server not in (None, server):
+                self.failovers += 1
             self.server = server
 
     @property
@@ -172,7 +184,8 @@ class GroupsConnection:
             connection.close()
 
     def close(self) -> None:
-        """Leaves the connection to a thread that is stuck in a statement. The next use opens another."""
+        """Closes the connection, unless another thread is stuck in a statement on it. After closing, the next use opens a new
+        one."""
         if self._turn.acquire(timeout=_CLOSE_S):
             try:
                 self._drop()
@@ -181,8 +194,8 @@ class GroupsConnection:
 
 
 class StoredGroups(GroupsInRows):
-    """Reads and changes the groups of a broker that has none, for one thread at a time. Raises StoreUnavailable if the database
-    cannot be used, and PublishError if the broker cannot."""
+    """Reads and changes consumer groups in the consumer's database, for a broker that stores none. For one thread at a time.
+    Raises StoreUnavailable if the database cannot be used, and PublishError if the broker cannot."""
 
     def __init__(self, records: Records, connection: GroupsConnection, rows: GroupRows) -> None:
         super().__init__(records, rows)
@@ -195,4 +208,4 @@ class StoredGroups(GroupsInRows):
         return {}  # the broker removes records by their age, whether a group has read them or not
 
     def close(self) -> None:
-        """Has nothing of its own to close."""
+        """Does nothing, because the connection and the record log belong to the caller."""

@@ -1,8 +1,8 @@
-"""Defines the two contracts of brokers that keep a log: ``Records`` and ``Groups``. Publisher, subscription and broker are
-shared.
+"""Defines the two contracts for brokers with a partitioned log: ``RecordLog`` and ``ConsumerGroupStore``. All such brokers
+share the publisher, subscription and broker classes.
 
-A broker that keeps consumer groups implements ``Log``, which is both. A broker that keeps none implements ``Records``, and its
-groups are kept in the database of each consumer (``groups.py``).
+A broker that stores consumer groups implements ``RecordLogWithGroups``, which combines the two. Any other implements
+``RecordLog``, and its groups are stored in the database of each consumer (``groups.py``).
 """
 
 from __future__ import annotations
@@ -43,12 +43,13 @@ __all__ = [
 LEASE_S = 4.0
 """A member that has sent no heartbeat for this many seconds loses its partitions."""
 _NEIGHBOURS = 1_000
-"""Records that the search for a time looks at around one with no time, or with a wrong one."""
+"""How many neighbouring records the search by time inspects around a record whose time is missing or wrong."""
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """Describes one member of a group. A new process may take over its ``name``; ``token`` stands for this process alone."""
+    """Describes one member of a consumer group. A new process may take over its ``name``, but ``token`` is unique to this
+    process."""
 
     group: str
     name: str
@@ -73,13 +74,13 @@ class Assignment:
     """Lists the partitions of a member, as of its last heartbeat."""
 
     held: dict[Partition, Claim]
-    """Its partitions, with their stored positions."""
+    """The member's partitions, with their stored positions."""
     surplus: list[Partition]
-    """Partitions among ``held`` that it should give up to other members."""
+    """The partitions in ``held`` that the member should give up to other members."""
     wanting: bool
     """True while other members still have partitions that this one should get."""
     absent: Collection[str] | None = None
-    """Those of its topics that do not exist. None: the broker must be asked."""
+    """The member's topics that do not exist. None means that the broker must be asked."""
 
 
 PARTITIONS_MAX = 10_000
@@ -88,13 +89,16 @@ Seconds = Annotated[float, msgspec.Meta(ge=0)]
 
 
 class Topic(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A topic's id, partition count and retention."""
+
     id: NoteId
     """Changes if the topic is deleted and created again."""
     partitions: Partitions
     keep_s: Seconds | None = None
     """Seconds that its records are kept. None: there is no limit to rely on."""
     least_s: Seconds | None = None
-    """Without such a limit: the retention that it was made with, which its records outlast. 0: for ever. None: not known."""
+    """If ``keep_s`` is None, the retention that the topic was created with. Records are kept at least that long. 0 means for
+    ever, and None unknown."""
 
 
 class Records(Protocol):
@@ -116,9 +120,9 @@ class Records(Protocol):
     def delete(self, topic: str) -> None: ...
 
     def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
-        """Appends the records and returns when the broker has confirmed them, or returns the error of each refused one. The
-        records that a partition has taken must always be a run from the first one on. Raises PublishError (BROKER) if the
-        outcome is unknown; the caller then appends all of them again."""
+        """Appends the records, and returns when the broker has confirmed them. If any are refused, returns their errors by
+        index. A partition must always accept a prefix of its records, never a later record without the earlier ones. Raises
+        PublishError (BROKER) if the outcome is unknown; the caller then appends all records again."""
         ...
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
@@ -143,9 +147,9 @@ class Records(Protocol):
         ...
 
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
-        """Returns the database that a group's name belongs to: two databases with a group of the same name would both handle
-        every message. A group without one goes to ``database``, and with ``adopt`` any group does. Two callers at the same
-        moment must get the same answer."""
+        """Returns the database that owns the consumer group's name. Two databases with a group of the same name would both
+        handle every message. A group without an owner is given to ``database``, and with ``adopt`` any group is. Concurrent
+        callers must get the same answer."""
         ...
 
     def disown(self, group: str) -> None:
@@ -157,32 +161,36 @@ class Records(Protocol):
 
 @runtime_checkable
 class LooksUpMany(Protocol):
-    """May be implemented by ``Records``, so that the recurring questions of many consumers are one request each."""
+    """An optional extension of ``RecordLog`` that looks up many topics, or many groups' owners, in one request."""
 
     def topics(self, names: Collection[str]) -> dict[str, Topic]:
-        """Returns those that exist."""
+        """Returns the metadata of the named topics that exist."""
         ...
 
     def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
-        """Does what ``owner`` does, for each group. May leave out groups that belong to no database."""
+        """Returns the owning database of each group, as ``RecordLog.owner`` does for one. May leave out groups that have no
+        owner."""
         ...
 
 
 @runtime_checkable
 class Wakes(Protocol):
-    """May be implemented by ``Records`` that can wait at next to no cost, so that idle members can rest."""
+    """An optional extension of ``RecordLog`` that can wait for new records at almost no cost, so that idle members stop
+    polling."""
 
     def rest(self, version: int, timeout_s: float) -> None:
-        """Does what ``wait`` does, after each of the member's partitions was read and had nothing."""
+        """Sleeps until records may have been appended, ``wake`` is called, or ``timeout_s`` is over. It is called only after a
+        read of each of the member's partitions has returned nothing."""
         ...
 
     def wake(self) -> None:
-        """Ends the present ``rest``, or the next one before ``version`` is called. Any thread may call it."""
+        """Interrupts the current ``rest``, or the next one unless ``version`` is called first. Any thread may call it."""
         ...
 
 
 class Membership(Protocol):
-    """Keeps a member in its group. Every method that changes something is one transaction."""
+    """What a member needs from its consumer group: joining, heartbeats, storing positions and leaving. Every method that
+    changes something is one transaction."""
 
     beat_s: float
     """Seconds between two heartbeats of a member."""
@@ -211,7 +219,7 @@ class Membership(Protocol):
 
 
 class Groups(Membership, Protocol):
-    """Keeps which member of a group reads which partition, and from which position."""
+    """Stores which member of a consumer group reads which partition, and from which position."""
 
     def positions(self, group: str, topic: str) -> dict[int, int]: ...
 
@@ -224,65 +232,69 @@ class Groups(Membership, Protocol):
         ...
 
     def abandoned(self) -> dict[str, int]:
-        """See ``contract.Broker.abandoned``."""
+        """Returns the groups that have no live member and keep records from being removed, each with its number of unread
+        records."""
         ...
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> bool:
-        """Records that the group belongs to ``database``, if it belongs to none yet, or with ``adopt`` whichever it belongs
-        to. Raises ConfigError if it belongs to another one. Returns False if it cannot be adopted because a member lives.
-        ``join`` and ``beat`` check the same."""
+        """Records that the group belongs to ``database``. Without ``adopt``, raises ConfigError if it belongs to another
+        database; ``join`` and ``beat`` make the same check. With ``adopt``, replaces the owner, or returns False if the group
+        has a live member."""
         ...
 
 
 class Log(Records, Groups, Protocol):
-    """Combines records and groups, for a broker that keeps both."""
+    """A partitioned log that also stores its consumer groups."""
 
 
 def topics_of(records: Records, names: Collection[str]) -> dict[str, Topic]:
-    """Returns those of the topics that exist."""
+    """Returns the metadata of the named topics that exist, in one request if the log supports that."""
     if isinstance(records, LooksUpMany):
         return records.topics(names)
-    return {name: found for name in names if (found := records.topic(name))}
+    return {name: topic for name in names if (topic := records.topic(name))}
 
 
 def first_offsets(records: Records, topic: str, start: StartAt) -> dict[Partition, int]:
     """Returns the offset at which a group begins that is new to the topic, for each partition."""
-    found = {}
+    offsets = {}
     for number, (low, high) in enumerate(records.ends(topic)):
         partition = Partition(topic, number)
         if isinstance(start.at, str):
-            found[partition] = low if start.at == "earliest" else high
+            offsets[partition] = low if start.at == "earliest" else high
         else:
-            found[partition] = since(records, partition, low, high, int(start.at.timestamp() * 1000))
-    return found
+            offsets[partition] = since(records, partition, low, high, int(start.at.timestamp() * 1000))
+    return offsets
 
 
 def since(records: Records, partition: Partition, low: int, high: int, at_ms: int) -> int:
-    """Returns the offset of the first record that was appended at ``at_ms`` or later, or ``high``. Other programs send
-    records without a time, or with an old one. Such a record counts as new unless an old one follows before any new one, and
-    it hides no new record among the ``_NEIGHBOURS`` before it."""
+    """Returns the offset of the first record that was appended at ``at_ms`` or later, or ``high`` if there is none.
+
+    Other programs may send records without a time, or with an old one. A record without a time counts as new, unless the next
+    record with a time is old. The ``_NEIGHBOURS`` records before the result are checked too, so that a wrong time hides no new
+    record among them.
+    """
     while True:
-        high = _by_halves(records, partition, low, high, at_ms)
+        high = _bisect_by_time(records, partition, low, high, at_ms)
         before = _between(records, partition, max(low, high - _NEIGHBOURS), high)
         if (new := next((record for record in before if record.timestamp_ms >= at_ms), None)) is None:
             return high
         high = new.origin.offset
 
 
-def _by_halves(records: Records, partition: Partition, low: int, high: int, at_ms: int) -> int:
+def _bisect_by_time(records: Records, partition: Partition, low: int, high: int, at_ms: int) -> int:
     while low < high:
         middle = (low + high) // 2
-        behind = islice(_between(records, partition, middle, high), _NEIGHBOURS)
-        found = next((record for record in behind if record.timestamp_ms >= 0), None)
-        if found is not None and found.timestamp_ms < at_ms:
-            low = found.origin.offset + 1
+        following = islice(_between(records, partition, middle, high), _NEIGHBOURS)
+        timed = next((record for record in following if record.timestamp_ms >= 0), None)
+        if timed is not None and timed.timestamp_ms < at_ms:
+            low = timed.origin.offset + 1
         else:
             high = middle
     return low
 
 
 def _between(records: Records, partition: Partition, begin: int, end: int) -> Iterator[Record]:
-    """Yields the records from ``begin`` to before ``end``. Reads one first, and then pages that grow to 128."""
+    """Yields the records from offset ``begin`` up to, but not including, ``end``. The page size doubles from 1 to 128."""
     count = 1
     while begin < end and (page := records.read(partition, begin, min(count, end - begin))):
         yield from (record for record in page if record.origin.offset < end)

@@ -1,7 +1,8 @@
-"""Asks the broker what the members of a process must know: their topics, whose their groups are, and where new groups begin.
+"""Looks up at the broker what a process's group members need: their topics, their groups' owners, and new groups' start
+offsets.
 
-It has a thread of its own, so that a slow broker delays no heartbeat. A member for which the broker gives an error sends none,
-so that its partitions go to a process that can read them.
+The lookups have a thread of their own, so that a slow broker delays no heartbeat. A member whose lookup fails sends no
+heartbeats, so that its partitions go to a process that can read them.
 """
 
 from __future__ import annotations
@@ -23,19 +24,20 @@ from bothends.telemetry import outages
 __all__ = ["LOOK_AGAIN_S", "Lookout"]
 
 LOOK_AGAIN_S = 0.1
-"""Pause before the next question after a failure, and while other members still have partitions that one of ours should get."""
+"""Seconds before a retry after a failure, and between heartbeats while a member waits for partitions that others still hold."""
 
 
 class Lookout:
-    """``open_records`` is needed unless each seat has its own. ``url`` is that of the database of the groups."""
+    """Periodically looks up the topics, group owners and start offsets for all group members of a process. ``open_records`` is
+    needed unless each membership has its own record log. ``url`` is that of the database that stores the groups."""
 
     def __init__(self, changed: threading.Condition, open_records: Callable[[], Records] | None, url: str) -> None:
         self._changed, self._open_records, self._url = changed, open_records, url
         self._own: Records | None = None
         self._seen: set[Seat] = set()
-        """The seats of the latest round."""
+        """The memberships that the latest round has served."""
         self._topics: dict[str, Topic | Exception] = {}
-        """What the broker has said of their topics in that round."""
+        """The metadata or the error that the broker returned for each of their topics in that round."""
         self._looked_at = -math.inf
         self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
 
@@ -66,7 +68,8 @@ class Lookout:
             self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
             _check_owners(records, seats)
         if records is self._own:
-            if topics == self._topics:  # only seats with a question of their own need an answer
+            # The topics have not changed, so update only the members that still wait for an answer.
+            if topics == self._topics:
                 seats = [seat for seat in seats if seat.logs is None or seat.to_begin or not seat.is_owner]
             self._topics = topics
         firsts: dict[tuple[TopicLog, object], dict[int, int]] = {}
@@ -83,21 +86,26 @@ class Lookout:
         topics: dict[str, Topic | Exception],
         firsts: dict[tuple[TopicLog, object], dict[int, int]],
     ) -> None:
-        """``firsts`` has the offsets that were found for other seats in this round."""
+        """Checks that the member's database owns its group, then gives the membership its topics and the start offsets that it
+        has asked for. ``firsts`` caches the start offsets that were found for other members in this round."""
         member, logs = seat.member, []
         if not seat.is_owner and member.database is not None:
             check_claim(member.group, records.owner(member.group, member.database), member.database)
             seat.is_owner = True
         for name in member.topics:
-            if isinstance(found := topics.get(name), Exception):
-                raise found
-            if found is not None:
-                logs.append(TopicLog(name, found.id, found.partitions))
+            if isinstance(topic := topics.get(name), Exception):
+                raise topic
+            if topic is not None:
+                logs.append(TopicLog(name, topic.id, topic.partitions))
         wanted: dict[TopicLog, StartAt] = seat.to_begin
         for log, start in wanted.items():
             if (log, start.at) not in firsts:
-                firsts[log, start.at] = {one.number: at for one, at in first_offsets(records, log.topic, start).items()}
+                firsts[log, start.at] = {
+                    partition.number: offset for partition, offset in first_offsets(records, log.topic, start).items()
+                }
         with self._changed:
+            # The heartbeat thread may have replaced ``to_begin`` while the broker was asked. The offsets then answer an
+            # outdated request, and the next round answers the new one.
             if wanted and seat.to_begin is wanted:
                 seat.to_begin, seat.firsts = {}, {log: firsts[log, start.at] for log, start in wanted.items()}
             if wanted or logs != seat.logs:
@@ -106,10 +114,13 @@ class Lookout:
 
     def _failed(self, seat: Seat, error: Exception) -> None:
         with self._changed:
+            # A member without ``logs`` gets no heartbeats. If the error persists, its lease ends, and its partitions go to a
+            # process that can reach the broker.
             seat.logs = seat.decided_from = None
         if not isinstance(error, PublishError) or ends_member(error):
             seat.end(error)
-        elif error.lasts:  # polls notice and report a broker that is away
+        # A passing outage is not reported here, because the member's polls report it.
+        elif error.lasts:
             outages.lost(self._url, f"{seat.member.group} groups", error)
 
     def close(self) -> None:
@@ -118,33 +129,35 @@ class Lookout:
 
 
 def _topics(records: Records, names: Sequence[str]) -> dict[str, Topic | Exception]:
-    """Returns the topics that exist, and the error of each that the broker refuses. Raises PublishError if it is away."""
+    """Returns the metadata of each named topic that exists, or the error if the broker refuses that topic. Raises PublishError
+    if the broker is unreachable."""
     if isinstance(records, LooksUpMany):
         try:
             return dict(records.topics(names))
         except (PublishError, ConfigError) as error:
-            _raise_if_away(error)  # else one of them may be to blame
-    found: dict[str, Topic | Exception] = {}
+            _raise_if_unreachable(error)  # Otherwise a single topic may be at fault, so ask for each separately.
+    topics: dict[str, Topic | Exception] = {}
     for name in names:
         try:
             if (topic := records.topic(name)) is not None:
-                found[name] = topic
+                topics[name] = topic
         except (PublishError, ConfigError) as error:
-            _raise_if_away(error)
-            found[name] = error
-    return found
+            _raise_if_unreachable(error)
+            topics[name] = error
+    return topics
 
 
-def _raise_if_away(error: Exception) -> None:
+def _raise_if_unreachable(error: Exception) -> None:
     if isinstance(error, PublishError) and error.blame is Blame.BROKER and not error.lasts:
         raise error
 
 
 def _check_owners(records: Records, seats: Sequence[Seat]) -> None:
-    """Leaves ``is_owner`` only to seats that one request confirms. The others then ask one by one, and get their own errors."""
-    mine = {seat.member.group: seat.member.database for seat in seats if seat.is_owner and seat.member.database is not None}
+    """Checks in one request that each member's database still owns its group, and clears ``is_owner`` where that is not
+    confirmed. Those members are then checked one by one, so that each gets its own error."""
+    expected = {seat.member.group: seat.member.database for seat in seats if seat.is_owner and seat.member.database is not None}
     try:
-        owners = records.owners(mine) if mine and isinstance(records, LooksUpMany) else {}
+        owners = records.owners(expected) if expected and isinstance(records, LooksUpMany) else {}
     except (PublishError, ConfigError):
         owners = {}
     for seat in seats:

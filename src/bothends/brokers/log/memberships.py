@@ -1,8 +1,8 @@
-"""Keeps all members of a process in their groups, with one thread and one connection to the database of the groups.
+"""Keeps all members of a process in their consumer groups, with one thread and one connection to the groups' database.
 
-Each second one statement renews their leases, and returns a digest of each group. A member decides anew which partitions are
-its own only when that digest or its topics have changed. No statement waits long for a row. A member whose statement has failed
-is left out of those that serve all, and tries by itself until it succeeds: its trouble costs no other member's lease.
+Each second, one statement renews their leases and returns a digest of each group. A member's partitions are recomputed only
+when that digest or its topics have changed. No statement waits long for a row lock. A member whose statement has failed is left
+out of the shared statements and retries separately until it succeeds, so that its problem costs no other member its lease.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ __all__ = ["Memberships"]
 
 _CLOSE_S = 0.5
 _EPOCHS = 1 << 40
-"""More than a partition ever has."""
+"""Added to a member's epochs for each failover. It is larger than any epoch that a partition reaches."""
 
 
 class _Rounds(Protocol):
-    """Is the work of one thread."""
+    """The recurring work of one of the two membership threads: sending heartbeats, or looking up topics."""
 
     def due_at(self, seats: Collection[Seat]) -> float:
         """Returns when the next round is due, by the monotonic clock."""
@@ -46,12 +46,13 @@ class _Rounds(Protocol):
 
 
 class Memberships:
-    """Runs its two threads while it has members. ``open_records`` opens the broker, unless each seat has its own records."""
+    """Maintains all group memberships of a process. While there are any, it runs a heartbeat thread and a topic lookup thread.
+    ``open_records`` opens the broker's record log, and is needed unless each membership has its own."""
 
     def __init__(self, store: Store, open_records: Callable[[], Records] | None = None) -> None:
         self.changed = threading.Condition(lock := threading.RLock())
         self._to_look = threading.Condition(lock)
-        """Wakes the thread of the topics, which most changes do not concern."""
+        """Wakes the topic lookup thread. It is separate from ``changed``, because most changes do not concern that thread."""
         self.connection = GroupsConnection(store)
         self._seats: list[Seat] = []
         self._threads: dict[str, threading.Thread] = {}
@@ -62,9 +63,10 @@ class Memberships:
 
     @property
     def rows(self) -> GroupRows:
-        """The step functions for others who use the connection. They wait for locks only while no member needs it."""
+        """The groups' step functions, for other users of the shared connection. They wait for locks only while no active member
+        needs that connection for its heartbeats."""
         rows = self.connection.store.groups
-        return rows.impatient() if self._seated() else rows
+        return rows.impatient() if self._active_memberships() else rows
 
     def seat(self, *, at_most_once: bool, records: Records | None = None) -> Seat:
         return Seat(self, at_most_once=at_most_once, records=records)
@@ -80,19 +82,19 @@ class Memberships:
             self._to_look.notify()
 
     def remove(self, seat: Seat) -> None:
-        """The last member waits a moment for the threads to close their connections."""
+        """Removes a membership. If it was the last, waits briefly for the threads to close their connections."""
         with self.changed:
             self._seats = [other for other in self._seats if other is not seat]
             self.changed.notify_all()
             self._to_look.notify()
-            self.changed.wait_for(lambda: self._seated() or not self._threads, _CLOSE_S)
+            self.changed.wait_for(lambda: self._active_memberships() or not self._threads, _CLOSE_S)
 
     def close(self) -> None:
-        """Closes the connection, unless members need it."""
-        if not self._seated():
+        """Closes the connection to the groups' database, unless active members still need it."""
+        if not self._active_memberships():
             self.connection.close()
 
-    def _seated(self) -> list[Seat]:
+    def _active_memberships(self) -> list[Seat]:
         return [seat for seat in self._seats if not seat.ended]
 
     def _run(self, name: str) -> None:
@@ -100,10 +102,12 @@ class Memberships:
             try:
                 self._serve(self._work[name]())
             except Exception as error:
-                for seat in self._seated():
+                for seat in self._active_memberships():
                     seat.end(error)
             with self.changed:
-                if not self._seated():  # else one has come while this thread was closing
+                # A member that was added while this thread was closing found it still listed, and started no new one. In that
+                # case this thread must go on.
+                if not self._active_memberships():
                     del self._threads[name]
                     self.changed.notify_all()
                     return
@@ -118,49 +122,51 @@ class Memberships:
     def _when_due(self, rounds: _Rounds) -> list[Seat]:
         woken = self._to_look if isinstance(rounds, lookout.Lookout) else self.changed
         with woken:
-            while (seats := self._seated()) and (left_s := rounds.due_at(seats) - time.monotonic()) > 0:
+            while (seats := self._active_memberships()) and (left_s := rounds.due_at(seats) - time.monotonic()) > 0:
                 woken.wait(left_s)
             return seats
 
 
 class _Heartbeats:
-    """Does what the members ask of the database.
+    """Runs the database statements for all group members of a process: heartbeats, stored positions, rebalancing and leaving.
 
-    A failover takes positions and epochs back together with the effects, and what a member has settled in memory would skip
-    records whose effects are gone. So its epochs are shifted whenever the server has changed. That voids its claims, and it
-    begins again at the stored positions. A member with ``at_most_once`` goes on where it was."""
+    A failover rolls positions and epochs back together with the handlers' effects. A member that went on from its position in
+    memory would skip records whose effects are gone. So its epochs are shifted whenever the server has changed. That
+    invalidates its claims, and it starts again at the stored positions. A member with ``at_most_once`` continues where it was.
+    """
 
     def __init__(self, to_look: threading.Condition, connection: GroupsConnection) -> None:
-        """``to_look`` wakes the thread of the topics. Its lock is the one that guards the seats."""
+        """``to_look`` wakes the topic lookup thread. Its lock also guards the memberships' shared state."""
         self._to_look, self._connection, self._run = to_look, connection, connection.run
         self._rows, self._url = connection.store.groups.impatient(), connection.store.url
         self._renewed_at = time.monotonic()
         self._resume_at = -math.inf
-        """After the connection was lost, all members pause, so that thirty do not try thirty times as often."""
+        """No statement runs before this time. After a lost connection all members pause together, so that thirty members do not
+        reconnect thirty times as often."""
 
     def due_at(self, seats: Collection[Seat]) -> float:
         turns = [seat.again_at for seat in self._with_work(seats)]
         return max(self._resume_at, min([self._renew_at(seats), *turns]))
 
     def _renew_at(self, seats: Collection[Seat]) -> float:
-        wanting = self._steady([seat for seat in seats if seat.answer.wanting])
+        wanting = self._healthy([seat for seat in seats if seat.answer.wanting])
         return self._renewed_at + (lookout.LOOK_AGAIN_S if wanting else groups.GroupsInRows.beat_s)
 
-    # These three filter lists, so that a round makes no call for a seat that has nothing to do.
+    # These three methods filter whole lists, so that a round makes no function call for a member that has nothing to do.
 
     @staticmethod
-    def _steady(seats: Collection[Seat]) -> list[Seat]:
+    def _healthy(seats: Collection[Seat]) -> list[Seat]:
         return [
             seat for seat in seats if seat.joined and seat.logs is not None and seat.failing_since is None and not seat.ended
         ]
 
     def _with_work(self, seats: Collection[Seat]) -> list[Seat]:
-        undecided = self._undecided(seats)
+        undecided = self._needing_assignment(seats)
         return [
             seat for seat in seats if not seat.ended and (seat.to_store or seat.to_give_up or seat.leaving or seat in undecided)
         ]
 
-    def _undecided(self, seats: Collection[Seat]) -> set[Seat]:
+    def _needing_assignment(self, seats: Collection[Seat]) -> set[Seat]:
         failovers = self._connection.failovers
         return {
             seat
@@ -169,18 +175,20 @@ class _Heartbeats:
         }
 
     def round(self, seats: Sequence[Seat]) -> None:
-        self._serve_all(seats)
+        self._run_shared_statements(seats)
         for seat in sorted(self._with_work(seats), key=lambda seat: seat.again_at):
             if time.monotonic() >= max(self._resume_at, seat.again_at) and self._with_work([seat]):
                 self._try([seat], self._take_turn)
-                self._serve_all(seats)
+                # Renew the leases, if due, after each member's own statements. Otherwise many slow members in a row could make
+                # the leases of all the others end.
+                self._run_shared_statements(seats)
 
-    def _serve_all(self, seats: Sequence[Seat]) -> None:
+    def _run_shared_statements(self, seats: Sequence[Seat]) -> None:
         if time.monotonic() >= max(self._resume_at, self._renew_at(seats)):
             self._renewed_at = time.monotonic()
-            self._try(self._steady(seats), self._renew)
+            self._try(self._healthy(seats), self._renew)
         if time.monotonic() >= self._resume_at:
-            self._try(self._steady([seat for seat in seats if seat.to_store]), self._store)
+            self._try(self._healthy([seat for seat in seats if seat.to_store]), self._store)
 
     def _try(self, seats: Sequence[Seat], work: Callable[[Sequence[Seat]], None]) -> None:
         began = time.monotonic()
@@ -194,6 +202,7 @@ class _Heartbeats:
             for seat in seats:
                 seat.decided_from, seat.again_at = None, now + lookout.LOOK_AGAIN_S
                 seat.failing_since = began if seat.failing_since is None else seat.failing_since
+                # A lock conflict is reported as an outage only once it has lasted as long as a lease.
                 if not locked or now - seat.failing_since >= groups.LEASE_S:
                     outages.lost(self._url, f"{seat.member.group} groups", error, refused=is_refusal(error))
         except Exception as error:
@@ -210,9 +219,12 @@ class _Heartbeats:
         self._connection.heard_from(renewal.server)
         for seat in seats:
             if seat.decided_from == (renewal.digests.get(seat.token), seat.logs, self._connection.failovers, seat.load):
+                # Count the lease from before the statement was sent. Counted from the answer, it could last longer here than in
+                # the database, and the member would deliver records of partitions that others have taken.
                 seat.answered_at = began
                 outages.back(self._url, f"{seat.member.group} groups")
             else:
+                # The group, the topics, the server or the load has changed, so the assignment must be computed again.
                 seat.decided_from = None
 
     def _store(self, seats: Sequence[Seat]) -> None:
@@ -221,15 +233,20 @@ class _Heartbeats:
                 self._run(self._storing(claims, goes_back=not at_most_once))
 
     def _storing(self, claims: dict[Seat, dict[Partition, Claim]], *, goes_back: bool) -> Steps[None]:
-        """Looks at the server only when the steps run, since connecting may find another."""
+        """A step function that stores the positions of several members together. With ``goes_back``, they are stored only on
+        the server that the connection last saw. The server and the failover count are read only when the steps run, because
+        connecting may find a different server."""
         rows = {
             (seat, partition): (seat.member.group, LogPosition(log, partition.number, epoch - self._shift(seat), at))
-            for seat, its in claims.items()
-            for partition, (log, epoch, at) in its.items()
+            for seat, member_claims in claims.items()
+            for partition, (log, epoch, at) in member_claims.items()
         }
         stored = set((yield from self._rows.store_all(list(rows.values()), self._connection.server if goes_back else None)))
-        for seat, its in claims.items():
-            seat.stored(its, {one for one in its if (seat.member.group, *rows[seat, one][1][:3]) in stored})
+        for seat, member_claims in claims.items():
+            seat.stored(
+                member_claims,
+                {partition for partition in member_claims if (seat.member.group, *rows[seat, partition][1][:3]) in stored},
+            )
 
     def _shift(self, seat: Seat) -> int:
         return 0 if seat.at_most_once else _EPOCHS * self._connection.failovers
@@ -239,7 +256,9 @@ class _Heartbeats:
     def _take_turn(self, seats: Sequence[Seat]) -> None:
         [seat] = seats
         member = seat.member
-        with self._to_look:  # positions are noted before their partitions are given up, and must be stored before
+        # A member records its positions before it asks to give up their partitions. Read all requests under one lock and store
+        # the positions first. Otherwise the next owner would start at an older position.
+        with self._to_look:
             has_positions, to_give_up, leaving = bool(seat.to_store), seat.to_give_up, seat.leaving
         if has_positions:
             self._store(seats)
@@ -248,14 +267,14 @@ class _Heartbeats:
         if leaving:
             self._run(self._rows.leave(member.group, seat.token))
             seat.end(None)
-        elif (logs := seat.logs) is not None and self._undecided(seats):
+        elif (logs := seat.logs) is not None and self._needing_assignment(seats):
             self._decide(seat, logs)
         seat.failing_since = None
         outages.back(self._url, f"{member.group} groups")
 
     def _give_up(self, seat: Seat, partitions: set[Partition]) -> None:
-        given = [(seat.log_of[topic], number) for topic, number in sorted(partitions) if topic in seat.log_of]
-        self._run(self._rows.give_up(seat.member.group, seat.member.token, given))
+        released = [(seat.log_of[topic], number) for topic, number in sorted(partitions) if topic in seat.log_of]
+        self._run(self._rows.give_up(seat.member.group, seat.member.token, released))
         with self._to_look:
             seat.to_give_up, seat.decided_from = seat.to_give_up - partitions, None
 
@@ -267,7 +286,8 @@ class _Heartbeats:
             seat.joined = True
         for log, offsets in firsts.items():
             self._run(rows.begin(member.group, log.topic, log.log, offsets))
-        failovers, shift = self._connection.failovers, self._shift(seat)  # first, so that they are never newer than the answer
+        # Read these before the statement. If it reconnects to another server, the check below then sees the change.
+        failovers, shift = self._connection.failovers, self._shift(seat)
         share = self._run(
             rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S, load=load)
         )
@@ -275,9 +295,11 @@ class _Heartbeats:
             raise fenced(member)
         seat.token = load.token(member.token)
         seat.others_are_free, seat.any_is_busy = share.others_are_free, share.digest.busy > 0
-        if failovers != self._connection.failovers:  # with the old shift, the answer would confirm claims that are void
+        # A failover happened during the statement. With the old shift, its answer would confirm claims that are no longer
+        # valid, so drop the answer.
+        if failovers != self._connection.failovers:
             return
-        # A group that is new to a topic begins as its member declares, else at the first record.
+        # A group that is new to a topic starts where its member's ``start`` says. Any other starts at the first record.
         to_begin = {
             log: StartAt() if log.topic in seat.known or self._run(rows.has_read(member.group, log.topic)) else member.start
             for log in share.missing
@@ -290,7 +312,9 @@ class _Heartbeats:
                 seat.load = Load.ASIDE
             if to_begin:
                 self._to_look.notify()
-        if firsts.keys() & to_begin.keys():  # the broker has named too few offsets
+        # Start offsets were just stored for this topic, but some partitions still have none. Pause before the next try, so that
+        # this does not spin.
+        if firsts.keys() & to_begin.keys():
             seat.again_at = time.monotonic() + lookout.LOOK_AGAIN_S
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Publishes batches to a log."""
+"""Publishes batches of records to a partitioned log."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ __all__ = ["LogPublisher"]
 _QUEUED_MAX = 100_000
 _LOOK_AGAIN_S = 0.05
 _TOGETHER = 2_000
-"""Records that are appended at once, if one batch does not have more."""
+"""The most records that one append combines from several batches. A single larger batch is not split."""
 
 
 class LogPublisher:
-    """Implements ``contract.Publisher``. Batches wait here until ``poll`` has appended them. While the log cannot be reached,
-    they stay unreported."""
+    """Implements ``contract.Publisher`` for a partitioned log. ``send`` only queues a batch, and ``poll`` appends it. While the
+    log cannot be reached, batches stay queued and unreported."""
 
     def __init__(self, log: Records) -> None:
         self._log: Records | None = log
@@ -37,6 +37,7 @@ class LogPublisher:
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         log = self._open()
         if self._queued + len(records) > _QUEUED_MAX:
+            # The queue is full. Try to append some of it first, and refuse the new batch only if that frees too little.
             self._write(log, _LOOK_AGAIN_S)
             if self._queued + len(records) > _QUEUED_MAX:
                 raise PublishError(
@@ -54,30 +55,39 @@ class LogPublisher:
         if self._waiting:
             began = time.monotonic()
             self._write(log, timeout_s)
-            if self._waiting:  # a server that refuses connections answers at once: pause before the next try
+            # Batches are left. A server that refuses connections answers at once, so without this pause the caller would retry
+            # in a tight loop.
+            if self._waiting:
                 time.sleep(max(0.0, min(_LOOK_AGAIN_S, began + timeout_s - time.monotonic())))
         ended, self._ended = self._ended, []
         self._unreported = self._queued
         return ended
 
     def _write(self, log: Records, timeout_s: float) -> None:
-        """Appends waiting batches, several at once if they are small, or one by one after the log has refused a record. Stops
-        when the time is up. What is confirmed by then is reported: a slow log must not have to confirm all of them in time."""
+        """Appends the queued batches until ``timeout_s`` is over: several at once if they are small, or one by one after the
+        log has refused a record. The batches that are confirmed by then are reported, so that a slow log still makes
+        progress."""
         deadline = time.monotonic() + timeout_s
         one_by_one = False
         try:
             while self._waiting:
                 count = 1 if one_by_one or self._culprit else self._count_together()
+                # The batches stay in the queue during the append. If it raises, the outcome is unknown, and the next poll
+                # appends the same records again.
                 records = [record for _, batch in itertools.islice(self._waiting, count) for record in batch]
                 cause = self._culprit
                 if cause is None:
                     failures = log.append(records, max(0.0, deadline - time.monotonic()))
                     self._failures.succeeded()
+                    # The failures are indexes into several combined batches, but each batch needs its own report. Append the
+                    # batches again one by one, so that those before the refused record are still confirmed.
                     if failures and count > 1:
                         one_by_one = True
                         continue
                     self._culprit = next((f for f in failures.values() if f.reason != "not_sent"), None)
                 else:
+                    # An earlier record was refused. Fail all later batches without sending them, or a later record of the same
+                    # key would overtake it.
                     failures = {index: not_sent(cause) for index in range(len(records))}
                 for _ in range(count):
                     self._end(failures)
@@ -85,9 +95,9 @@ class LogPublisher:
                     return
         except PublishError as error:
             self._failures.failed(error)
-            if (
-                error.lasts or error.reason == "disk_full"
-            ):  # the answer comes at once, so the relay must pause before it retries
+            # An immediate retry would fail again at once. Mark the publisher as broken, so that the relay pauses
+            # before it retries. After any other error the batches stay queued for the next poll.
+            if error.lasts or error.reason == "disk_full":
                 self._broken = error
                 self._waiting.clear()
                 self._queued = 0

@@ -11,13 +11,14 @@ __all__ = ["Quiet"]
 
 
 class Quiet:
-    """Has the quiet partitions of one subscription. Whoever hears of an append removes its partition from ``ends`` while
-    holding ``lock``, and then calls ``wake``."""
+    """Tracks which partitions one subscription has read to their end. A thread that learns of an append removes the partition
+    from ``ends`` while holding ``lock``, and then calls ``wake``."""
 
     def __init__(self, lock: threading.Lock) -> None:
         self._lock = lock
         self.ends: dict[Partition, tuple[str, int] | None] = {}
-        """The topic's id, and the end. None from the start of a read on, so that news during the read are not missed."""
+        """For each partition, the topic's id and the end offset. The value is None from the start of a read, so that an append
+        during the read is not missed."""
         self.news = threading.Event()
         self.on_news: Callable[[], None] | None = None
 
@@ -27,6 +28,8 @@ class Quiet:
 
     def read_to_end(self, partition: Partition, log: str, end: int) -> None:
         with self._lock:
+            # If the entry is gone, the partition has changed since ``reading``. The read may have missed that record, so the
+            # partition must be read again.
             if partition in self.ends:
                 self.ends[partition] = (log, end)
 

@@ -1,4 +1,4 @@
-"""Makes the errors for records and members that a log refuses."""
+"""Builds the errors for records and group members that a log refuses."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ _log = logs.get("brokers")
 
 
 class Failures:
-    """Logs once why the requests of a publisher keep failing. Its relay only sees that nothing is confirmed."""
+    """Logs one warning when a publisher's requests have kept failing for 15 s. The relay itself only sees that nothing is
+    confirmed."""
 
     def __init__(self) -> None:
         self._since: float | None = None
@@ -51,35 +52,36 @@ class Failures:
 def refusals(records: Sequence[Outgoing], topic_of: Callable[[str], object]) -> dict[int, PublishError]:
     """Checks a batch before it is written, and returns the error of each record by its index. ``topic_of`` returns
     something false for a missing topic. If one record is refused, all others fail with reason ``not_sent``."""
-    found: dict[int, PublishError] = {}
+    errors: dict[int, PublishError] = {}
     topics = {topic for topic, _, _, _ in records}
     missing = {topic for topic in topics if not topic_of(topic)}
     for index, (topic, key, value, headers) in enumerate(records):
         size = len(key or b"") + len(value or b"") + sum(len(name) + len(data) for name, data in headers)
         if topic in missing:
-            found[index] = PublishError(
+            errors[index] = PublishError(
                 f"topic {topic!r} does not exist; create it with: bothends topics create",
                 blame=Blame.TOPIC,
                 reason="unknown_topic",
             )
         elif size > RECORD_BYTES_MAX:
-            found[index] = PublishError(
+            errors[index] = PublishError(
                 f"topic {topic!r}: a record of {size} bytes, at most {RECORD_BYTES_MAX} are taken",
                 blame=Blame.MESSAGE,
                 reason="too_large",
             )
-    if found:
-        found |= {index: not_sent(next(iter(found.values()))) for index in range(len(records)) if index not in found}
-    return found
+    if errors:
+        errors |= {index: not_sent(next(iter(errors.values()))) for index in range(len(records)) if index not in errors}
+    return errors
 
 
 def refused_topics(records: Sequence[Outgoing], topics: Collection[str], refusal: PublishError) -> dict[int, PublishError]:
-    """Returns the errors of all records after the broker has refused those for ``topics``."""
+    """Returns an error for each record, by index, after the broker has refused ``topics``: ``refusal`` for the records of those
+    topics, and ``not_sent`` for the others."""
     return {index: refusal if record.topic in topics else not_sent(refusal) for index, record in enumerate(records)}
 
 
 def size_risk(size: int, fix: str) -> Risk:
-    """Returns the risk of a broker that is set to take less than ``add`` allows."""
+    """Returns the warning for a broker whose message size limit, ``size`` bytes, is below what the outbox's ``add`` accepts."""
     return Risk(
         "warning",
         "message-size",
@@ -97,7 +99,8 @@ def fenced(member: Member) -> PublishError:
 
 
 def ends_member(error: PublishError) -> bool:
-    """Returns whether a member cannot go on after this error. A topic that is denied stops no other topic."""
+    """Returns whether the error ends a group member for good: it was fenced, or the broker denies it access. A single denied
+    topic does not, because the member can still read its other topics."""
     return error.reason == "fenced" or (error.reason == "denied" and error.blame is Blame.BROKER)
 
 
@@ -108,8 +111,8 @@ def not_sent(cause: PublishError) -> PublishError:
 
 
 def check_claim(group: str, owner: DatabaseId | None, mine: DatabaseId | None) -> None:
-    """Raises ConfigError if the group belongs to another database than ``mine``. Each of the two would get only a part of the
-    events, and both would look healthy. None means that a database is not known; the check then passes."""
+    """Raises ConfigError if the consumer group's ``owner`` is another database than ``mine``. Each database would get only a
+    part of the events, and both would look healthy. The check passes if either is None, which means unknown."""
     if owner is None or mine is None or owner.id == mine.id:
         return
     raise ConfigError(

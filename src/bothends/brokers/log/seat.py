@@ -1,7 +1,8 @@
-"""Holds what a member's poll thread shares with the threads that keep it in its group.
+"""Holds the state that a group member's poll thread shares with the heartbeat and topic lookup threads.
 
 ``poll`` never waits for the database: while a poll hangs, the worker replaces no stuck handler and cannot stop. So it uses the
-last answer. If that is older than the member's lease, its partitions may belong to others by now, and it delivers no records.
+result of the last heartbeat. If that is older than the member's lease, the partitions may belong to other members by now, and
+the poll delivers no records.
 """
 
 from __future__ import annotations
@@ -36,9 +37,12 @@ class _Keeper(Protocol):
 
 
 class Seat:
-    """Implements ``log.Membership`` for one member. Its methods only note the request; ``Memberships`` carries it out a moment
-    later. With ``at_most_once``, ``store`` waits until the positions are stored. ``records`` answer for this member's topics
-    in place of the broker's. The keeper's ``changed`` guards what several threads change."""
+    """One member's membership in a consumer group that is stored in the consumer's database. Implements ``GroupCoordinator``.
+
+    The methods only record a request, which ``GroupMembershipManager`` carries out a moment later on its own threads. With
+    ``at_most_once``, ``store`` waits until the positions are stored. If ``records`` is given, the member's topics are looked up
+    there instead of at the broker. ``keeper.changed`` guards the fields that several threads change.
+    """
 
     beat_s = 0.2
     member: Member
@@ -50,34 +54,34 @@ class Seat:
         self.ended = False
         self._error: Exception | None = None
 
-        # What the member wants
+        # Requests of the member
         self.known: Container[str] = ()
         self.to_store: dict[Partition, Claim] = {}
         self.to_give_up: set[Partition] = set()
         self.leaving = False
         self.load = Load.FREE
 
-        # What the broker has said
+        # Answers of the broker
         self.logs: list[TopicLog] | None = None
-        """Its topics that exist. None while the broker does not tell, and then its lease runs out."""
+        """The member's topics that exist. None while the lookup fails, in which case the lease is not renewed."""
         self.is_owner = False
-        """Whether its group belongs to its database."""
+        """Whether the member's database is confirmed as the owner of the group."""
         self.to_begin: dict[TopicLog, StartAt] = {}
         self.firsts: dict[TopicLog, dict[int, int]] = {}
         """The offsets at which the group begins, once they are found for ``to_begin``."""
 
-        # What the database has said
+        # Answers of the database
         self.joined = False
         self.token = ""
-        """The token in its row, which depends on its load."""
+        """The token in the member's database row, which depends on its load."""
         self.others_are_free = self.any_is_busy = False
         self.log_of: dict[str, str] = {}
         """The id that each topic had when the member last got partitions of it."""
         self.answer = Assignment({}, [], wanting=True, absent=())
         self.answered_at: float | None = None
         self.decided_from: tuple[Digest, list[TopicLog], int, Load] | None = None
-        """The group's digest, the topics, the number of failovers and the load behind ``answer``. None: it must be decided
-        again."""
+        """The group's digest, the topics, the failover count and the load from which ``answer`` was computed. None means that
+        it must be computed again."""
         self.failing_since: float | None = None
         self.again_at = -math.inf
         self._stored: set[Partition] = set()
@@ -92,18 +96,23 @@ class Seat:
             self.known = known
             if self._error is not None:
                 raise self._error
+            # No heartbeat has succeeded for a whole lease, so other members may have taken the partitions. Raising makes the
+            # poll deliver nothing until a heartbeat succeeds again.
             if self.answered_at is not None and time.monotonic() >= self.answered_at + groups.LEASE_S:
                 raise StoreUnavailable(f"group {member.group!r}: its database has not answered for {groups.LEASE_S:.0f} s")
             return self.answer
 
     def has_news(self, since: Assignment | None) -> bool:
-        """Returns whether ``beat`` would raise an error, or return another answer than ``since``. Any thread may call it."""
+        """Returns whether ``beat`` would raise an error, or return a different assignment than ``since``. Any thread may call
+        it."""
         answered_at = self.answered_at
         has_expired = answered_at is not None and time.monotonic() >= answered_at + groups.LEASE_S
         return self.ended or self.answer is not since or has_expired
 
     def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
         with self._changed:
+            # Build a new dict instead of updating the old one. The heartbeat thread may be storing the old one right now, and
+            # ``stored`` tells by identity whether positions were added meanwhile.
             self.to_store = self.to_store | claims
             self._all_stored = False
             self._changed.notify_all()
@@ -111,11 +120,12 @@ class Seat:
                 return set(claims)
             if not self._changed.wait_for(lambda: self._all_stored or self.ended, time_left(_STORED_S)):
                 raise StoreUnavailable(f"group {group!r}: its positions are not stored yet")
-            return set(claims) & self._stored if self._all_stored else set()  # else ``_stored`` is about earlier positions
+            # If the membership ended first, ``_stored`` still describes earlier positions, and confirms none of these.
+            return set(claims) & self._stored if self._all_stored else set()
 
     def store_later(self, claims: dict[Partition, Claim]) -> threading.Condition:
-        """Does what ``store`` does without ``at_most_once``, but wakes no thread. The positions are stored with those of all
-        other seats when the returned condition is notified, or at the next heartbeat."""
+        """Queues positions for storing, without waiting and without waking the heartbeat thread. They are stored together with
+        those of all other members when the returned condition is notified, or at the next heartbeat."""
         with self._changed:
             self.to_store = self.to_store | claims
         return self._changed
@@ -123,11 +133,14 @@ class Seat:
     def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
         with self._changed:
             self.to_give_up = self.to_give_up.union(partitions)
+            # Remove the partitions from the assignment now. The database releases them only later, and until then the next
+            # ``beat`` would hand them back to the subscription.
             self.answer = self._without_given_up(self.answer)
             self._changed.notify_all()
 
     def report_load(self, load: Load) -> None:
-        """Any thread may call this. A member that has stepped aside stays there for as long as it is blocked."""
+        """Reports whether this member can take more work. A member that has given up its partitions (``Load.ASIDE``) keeps that
+        state for as long as it is blocked. Any thread may call this."""
         with self._changed:
             if load is not self.load and (load, self.load) != (Load.BLOCKED, Load.ASIDE):
                 self.load = load
@@ -146,10 +159,11 @@ class Seat:
         self.end(None)
         self._keeper.remove(self)
 
-    # For the threads
+    # Called by the membership threads
 
     def stored(self, claims: dict[Partition, Claim], kept: set[Partition]) -> None:
-        """Notes the answer for ``claims``, which were ``to_store``. If that has grown since, all is stored once more."""
+        """Records that the positions in ``claims`` were written, and that the member still owns the partitions in ``kept``. If
+        positions were added to ``to_store`` meanwhile, all of them stay queued and are stored again."""
         with self._changed:
             if self.to_store is claims:
                 self.to_store, self._stored, self._all_stored = {}, kept, True
@@ -157,7 +171,8 @@ class Seat:
                     self._changed.notify_all()
 
     def answered(self, answer: Assignment, asked_at: float) -> None:
-        """Keeps the earlier answer if only positions differ: under the same epoch, the member has stored those itself."""
+        """Records the assignment from a heartbeat that was sent at ``asked_at``. Keeps the previous assignment object if only
+        positions differ: under the same epoch, the member has stored those itself."""
         with self._changed:
             answer, self.answered_at = self._without_given_up(answer), asked_at
             if _without_positions(answer) != _without_positions(self.answer):
@@ -171,7 +186,7 @@ class Seat:
         )
 
     def end(self, error: Exception | None) -> None:
-        """The member's next ``beat`` raises ``error``."""
+        """Ends the membership. If ``error`` is given, the member's next ``beat`` raises it."""
         with self._changed:
             self._error, self.ended = self._error or error, True
             self._changed.notify_all()

@@ -1,7 +1,7 @@
 """Polls many subscriptions on one thread, with one request to the broker.
 
-It handles only the ordinary case. A subscription that meets an error, or whose partitions change, has no poller until its own
-``poll`` has dealt with that.
+The shared poller handles only the ordinary case. A subscription that meets an error, or whose partitions change, is left out
+until its own ``poll`` has dealt with that.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ __all__ = ["Page", "Place", "ReadsTogether", "SharedPoller"]
 _RECORDS_MAX = 2_000
 """Records that one request asks for. Partitions without a known backlog share half of them, and backlogs get the rest."""
 _PLACES_MAX = 200
-"""Places of either kind that one request reads."""
+"""The most read positions of each kind, caught up or with a backlog, that one request includes."""
 _STORE_APART_S = 0.4
 """Seconds between two requests to store positions. It is a little less than the time between two polls of an idle worker."""
 
@@ -33,31 +33,31 @@ Place = tuple[Partition, int, str]
 
 class Page(NamedTuple):
     records: list[Record]
-    """They follow the place's offset without a gap."""
+    """The records from the requested offset on, without a gap."""
     high: int
     """The offset of the partition's next record."""
 
 
 @runtime_checkable
 class ReadsTogether(Protocol):
-    """May be implemented by ``Records`` that can read many partitions with one request, and that are told of appends."""
+    """An optional extension of ``RecordLog`` that reads many partitions with one request, and that is notified of appends."""
 
     poller: SharedPoller
     quiet: Quiet | None
-    """Is set by the first call of ``version``."""
+    """The partitions that were read to their end. The first call of ``version`` sets it."""
 
     def is_watching(self) -> bool:
-        """Returns False while ``version`` would raise an error. Never waits."""
+        """Returns whether the log is being watched for appends. While it is not, ``version`` raises an error. Never blocks."""
         ...
 
     def pages(self, wanted: Mapping[Place, int]) -> Mapping[Place, Page | None]:
-        """Reads at most so many records from each place, in this order, until the answer is full. Leaves out the places that
-        it has not read. The page is None if ``read`` may raise an error for that place. Raises nothing."""
+        """Reads up to the wanted number of records from each position, in the given order, until the answer is full. Positions
+        that were not read are left out. A page is None if ``read`` may raise an error for that position. Never raises."""
         ...
 
 
 class _Subscription(Protocol):
-    """A ``LogSubscription``, as the poller sees it."""
+    """The part of ``LogSubscription`` that the shared poller uses."""
 
     served_in: int
 
@@ -78,28 +78,33 @@ S = TypeVar("S", bound=_Subscription)
 
 
 class SharedPoller:
-    """Serves all subscriptions of one broker. Only one thread at a time may use a subscription, directly or through this."""
+    """Polls all subscriptions of one broker with combined requests. Only one thread at a time may use a subscription, whether
+    directly or through the poller."""
 
     def __init__(self) -> None:
         self._turn = 0
         self._to_notify: set[threading.Condition] = set()
-        """The conditions of the threads that have positions to store, and were not told yet."""
+        """The conditions of the heartbeat threads that have positions to store and have not been notified yet."""
         self._notified_at = -math.inf
         self._lock = threading.Lock()
-        """Guards the last two fields, since each host of the process has a reader of its own."""
+        """Guards the two fields above, because each host in the process polls from its own thread."""
 
     def watch(self, subscription: _Subscription, on_news: Callable[[], None] | None) -> None:
-        """Calls ``on_news`` whenever a partition that is not paused may have records, and at once if one may have now. Any
-        thread may make that call, so it must not wait. None ends the watch."""
+        """Registers ``on_news``, which is called whenever an unpaused partition of the subscription may have records, and at
+        once if one may have some now. Any thread may call it, so it must not block. None removes the callback."""
         subscription.watch(on_news)
 
     def poll(self, rooms: Mapping[S, int]) -> dict[S, list[Record]]:
-        """Returns at most so many records for each subscription, and has their acknowledged positions stored. Subscriptions
-        may get the same ``Record`` objects. Raises nothing, and calls neither ``assigned`` nor ``revoked``.
+        """Polls the subscriptions with one request, and queues their acknowledged positions for storing. ``rooms`` has the most
+        records that each may get. Several subscriptions may get the same ``Record`` objects. Never raises, and calls neither
+        ``assigned`` nor ``revoked``.
 
-        A subscription with records left gets a call of its ``on_news``, unless its room is 0: that call would make the caller
-        spin. The caller must poll such a subscription again when it has room."""
-        found: dict[S, list[Record]] = {subscription: [] for subscription in rooms}
+        If a subscription has records left, its ``on_news`` is called, unless its limit is 0: that call would make the caller
+        spin. The caller must poll such a subscription again when it has capacity.
+        """
+        polled: dict[S, list[Record]] = {subscription: [] for subscription in rooms}
+        # The subscriptions that were served longest ago plan first. A request is limited in size, so with a fixed order the
+        # last ones might never be read.
         ready = [subscription for subscription in sorted(rooms, key=attrgetter("served_in")) if subscription.poller()]
         self._store(ready)
         recent: dict[Place, int] = {}
@@ -108,15 +113,17 @@ class SharedPoller:
         pages: Mapping[Place, Page | None] = {}
         if recent or backlogs:
             with poll_limit(0.0):
+                # All subscriptions read the same broker, so any one of them can make the request for all.
                 pages = ready[0].read_pages(_within_limits(recent, backlogs))
         self._turn += 1
         for subscription, plan in zip(ready, plans, strict=True):
             if plan and (records := subscription.take_pages(plan, pages)):
-                found[subscription], subscription.served_in = records, self._turn
-        return found
+                polled[subscription], subscription.served_in = records, self._turn
+        return polled
 
     def _store(self, subscriptions: Sequence[_Subscription]) -> None:
-        """However often the caller acknowledges, the positions of all subscriptions are stored together."""
+        """Queues the subscriptions' acknowledged positions, and wakes the heartbeat threads at most every ``_STORE_APART_S``.
+        The positions are thus stored together, however often the caller acknowledges."""
         due = {changed for subscription in subscriptions if (changed := subscription.store_later())}
         with self._lock:
             self._to_notify |= due
@@ -129,7 +136,8 @@ class SharedPoller:
 
 
 def _within_limits(recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]:
-    """Puts the backlogs last, so that they get only what the consumers that are caught up leave."""
+    """Returns how many records one request reads from each position. Partitions with a backlog come last, and get only the
+    capacity that the caught-up partitions in ``recent`` leave."""
     first = list(recent.items())[:_PLACES_MAX]
     each = max(1, _RECORDS_MAX // 2 // max(1, len(first)))
     wanted = {place: min(count, each) for place, count in first}

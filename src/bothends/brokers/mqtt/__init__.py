@@ -31,9 +31,9 @@ from bothends.stores import Store
 __all__ = ["MqttBroker"]
 
 _PROBE, _PROBE_MAX = 1_100, 1_000_000
-"""The usual limit of a session's queue is 1,000 messages."""
+"""The default and the largest number of messages that test a session's queue limit. The usual limit is 1,000."""
 _LEASE_S = 15
-"""Each is a connection."""
+"""The default seconds for which a worker that no longer polls keeps its partitions."""
 _FILES = ("cafile", "certfile", "keyfile")
 
 
@@ -54,14 +54,15 @@ def _number(url: str, name: str, given: object, least: int, most: int) -> int:
 
 
 def _settings_of(url: str, options: dict[str, Any]) -> tuple[Address, int, int]:
-    """Returns the address, the size of the probe, and the lease. ``options`` override the URL's query."""
+    """Parses an MQTT URL into the connection settings, the number of messages that test the queue limit, and the lease in
+    seconds. ``options`` override the URL's query."""
     login, hosts, path, query = parts_of(url)
-    given, secure = dict(parse_qsl(query, keep_blank_values=True)) | options, url.startswith("mqtts:")
+    settings, secure = dict(parse_qsl(query, keep_blank_values=True)) | options, url.startswith("mqtts:")
     known = ("lease_s", "probe", *(_FILES if secure else ()))
-    if unknown := sorted(given.keys() - known):
+    if unknown := sorted(settings.keys() - known):
         raise ConfigError(f"{mask(url)!r}: unknown option {unknown[0]!r}; there are: {', '.join(known)}")
-    probe = _number(url, "probe", given.pop("probe", _PROBE), 0, _PROBE_MAX)
-    lease_s = _number(url, "lease_s", given.pop("lease_s", _LEASE_S), 1, 3_600)
+    probe = _number(url, "probe", settings.pop("probe", _PROBE), 0, _PROBE_MAX)
+    lease_s = _number(url, "lease_s", settings.pop("lease_s", _LEASE_S), 1, 3_600)
     (host, port), *others = addresses(hosts)
     if others or not host or path.strip("/"):
         raise ConfigError(f"{mask(url)!r} cannot be used: write it like mqtt://user:password@host:1883")
@@ -73,7 +74,7 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[Address, int, int]:
             number,
             unquote(user) if login else None,
             unquote(password) if colon else None,
-            cache(partial(_tls, **given)) if secure else None,
+            cache(partial(_tls, **settings)) if secure else None,
         ),
         probe,
         lease_s,
@@ -87,7 +88,8 @@ class _Sessions(ServerQueues):
         self._members = None if store is None else Memberships(store)
 
     def create(self, group: str, topic: str) -> bool:
-        """Also creates the session for ``queue:FILTER``, since other programs only publish."""
+        """Creates the consumer's MQTT sessions for a topic, and returns False if they exist. Unlike other brokers, it also does
+        so for ``queue:FILTER``, because the other programs only publish."""
         with self.server() as server:
             return server.create(Place(group, topic)) if group else super().create(group, topic)
 
@@ -103,7 +105,8 @@ class _Sessions(ServerQueues):
 
 
 class MqttBroker(QueueBroker):
-    """Implements ``contract.Broker``. Relays use the object as it is; consumers use the one that ``grouped`` returns."""
+    """The MQTT broker. Implements ``contract.Broker``. Relays use the object as it is, and consumers use the copy that
+    ``grouped`` returns."""
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
@@ -122,9 +125,9 @@ class MqttBroker(QueueBroker):
 
     def grouped(self, store: Store) -> MqttBroker:
         """Returns this broker with its memberships in ``store``. The same store gives the same object."""
-        one = copy.copy(self)
-        one.queues, one._grouped = _Sessions(self.url, self.open_server, store, self._lease_s), {}
-        return self._grouped.setdefault(id(store), one)
+        broker = copy.copy(self)
+        broker.queues, broker._grouped = _Sessions(self.url, self.open_server, store, self._lease_s), {}
+        return self._grouped.setdefault(id(store), broker)
 
     def create_topic(self, name: str, partitions: int) -> bool:
         if queue_of(name) is not None:
@@ -136,8 +139,9 @@ class MqttBroker(QueueBroker):
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> None:
         with self.queues.server() as server:
-            for place in cast(MqttServer, server).places(group, surely=True) if adopt else ():
-                server.set_owner(place, database)
+            if adopt:
+                for place in cast(MqttServer, server).places(group, surely=True):
+                    server.set_owner(place, database)
 
     def forget(self, group: str) -> None:
         with self.queues.server() as server:
@@ -146,5 +150,5 @@ class MqttBroker(QueueBroker):
 
     def close(self) -> None:
         super().close()
-        for one in list(self._grouped.values()):
-            one.close()
+        for broker in list(self._grouped.values()):
+            broker.close()

@@ -1,5 +1,5 @@
-"""Reads a PUBLISH packet. paho takes several times as long for its properties, and ends the connection at a U+FEFF in one,
-which MQTT allows: that message would come again for ever."""
+"""Parses MQTT PUBLISH packets. paho takes several times as long for the properties. It also ends the connection at a U+FEFF in
+a property, which MQTT allows, so that such a message would be redelivered for ever."""
 
 from __future__ import annotations
 
@@ -21,14 +21,15 @@ class Arrival(NamedTuple):
     """The packet's number, by which it is acknowledged. 0: it has QoS 0, and needs no acknowledgement."""
     again: bool
     pairs: list[tuple[str, str]]
-    """Its user properties."""
+    """The message's user properties."""
     content_type: str
     expiry_s: int | None = None
-    """Seconds until the server drops it, if it tells."""
+    """Seconds until the server drops the message, if the server reports that."""
 
 
 def arrival_of(flags: int, packet: bytes) -> Arrival:
-    """``flags`` is the packet's first byte, and ``packet`` what follows its length. Raises ValueError if it is malformed."""
+    """Parses an MQTT PUBLISH packet. ``flags`` is its first byte, and ``packet`` what follows its length. Raises ValueError if
+    it is malformed."""
     topic, at = _sized(packet, 0)
     mid, at = (int.from_bytes(packet[at : at + 2]), at + 2) if flags & 0x06 else (0, at)
     length, at = _number(packet, at)
@@ -37,21 +38,21 @@ def arrival_of(flags: int, packet: bytes) -> Arrival:
     pairs, content_type = [], b""
     expiry_s = None
     while at < end:
-        kind, at = packet[at], at + 1
-        if kind == _USER:
+        property_id, at = packet[at], at + 1
+        if property_id == _USER:
             name, at = _sized(packet, at)
             value, at = _sized(packet, at)
             pairs.append((name.decode(), value.decode()))
-        elif kind in _SIZED:
+        elif property_id in _SIZED:
             value, at = _sized(packet, at)
-            content_type = value if kind == _CONTENT_TYPE else content_type
-        elif kind == _SUBSCRIPTION:
+            content_type = value if property_id == _CONTENT_TYPE else content_type
+        elif property_id == _SUBSCRIPTION:
             at = _number(packet, at)[1]
-        elif kind in _FIXED:
-            expiry_s = int.from_bytes(packet[at : at + 4]) if kind == _EXPIRY else expiry_s
-            at += _FIXED[kind]
+        elif property_id in _FIXED:
+            expiry_s = int.from_bytes(packet[at : at + 4]) if property_id == _EXPIRY else expiry_s
+            at += _FIXED[property_id]
         else:
-            raise ValueError(f"a message has the unknown property {kind}")
+            raise ValueError(f"a message has the unknown property {property_id}")
     if at != end:
         raise ValueError("a property of a message is longer than all of them")
     return Arrival(topic.decode(), packet[end:], mid, bool(flags & 0x08), pairs, content_type.decode(), expiry_s)
@@ -63,7 +64,8 @@ def _sized(packet: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _number(packet: bytes, at: int) -> tuple[int, int]:
-    """Reads up to four bytes of seven bits each, the lowest first."""
+    """Reads an MQTT variable-length integer: up to four bytes of seven bits each, the lowest first. Returns it and the index
+    after it."""
     number = 0
     for count, byte in enumerate(packet[at : at + 4]):
         number |= (byte & 0x7F) << 7 * count

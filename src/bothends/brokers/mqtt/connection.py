@@ -1,5 +1,5 @@
-"""One connection to an MQTT 5 server. It has no thread, and never connects again: that would take a session back from its new
-reader."""
+"""Holds one connection to an MQTT 5 server. It has no thread. It never reconnects, because that would take a session back from
+the worker that reads it now."""
 
 from __future__ import annotations
 
@@ -82,9 +82,9 @@ def wait_for_any(connections: Iterable[Connection], timeout_s: float, wakeup: so
             selector.register(wakeup, selectors.EVENT_READ)
         for connection in connections:
             client = connection.client
-            if (own := client.socket()) is None or (isinstance(own, ssl.SSLSocket) and own.pending()):
+            if (sock := client.socket()) is None or (isinstance(sock, ssl.SSLSocket) and sock.pending()):
                 return True
-            selector.register(own, selectors.EVENT_READ | (selectors.EVENT_WRITE if client.want_write() else 0))
+            selector.register(sock, selectors.EVENT_READ | (selectors.EVENT_WRITE if client.want_write() else 0))
         return bool(selector.select(timeout_s))
 
 
@@ -92,14 +92,15 @@ class _Client(Client):
     arrived: deque[Arrival]
 
     def _handle_publish(self) -> MQTTErrorCode:
-        """Subscriptions have at most QoS 1, which the reader acknowledges, so paho has nothing to do for a message."""
+        """Parses an incoming PUBLISH packet and queues it, in place of paho's own handling. Subscriptions have at most QoS 1,
+        and the reader sends the acknowledgements, so paho has nothing else to do."""
         self.arrived.append(arrival_of(self._in_packet["command"], bytes(self._in_packet["packet"])))
         return MQTTErrorCode.MQTT_ERR_SUCCESS
 
 
 class Connection:
-    """With a ``session`` it takes that session over, or begins it; ``keep_s`` 0 ends it. Methods raise PublishError. After one
-    with blame BROKER the connection is closed."""
+    """One connection to an MQTT 5 server. With ``session``, it takes over that persistent session or starts it, and
+    ``keep_s=0`` ends the session. Methods raise PublishError. After an error with blame BROKER, the connection is closed."""
 
     def __init__(self, address: Address, session: str = "", *, keep_s: int = FOR_EVER, timeout_s: float | None = None) -> None:
         self.arrived: deque[Arrival] = deque()
@@ -131,8 +132,8 @@ class Connection:
                 clean_start=not keep_s,
                 properties=properties_of(PacketTypes.CONNECT, SessionExpiryInterval=keep_s, ReceiveMaximum=WINDOW),
             )
-            if isinstance(own := client.socket(), socket.socket):
-                own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if isinstance(sock := client.socket(), socket.socket):
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except OSError as error:
             raise self._failed(error, denied=isinstance(error, ssl.SSLCertVerificationError)) from error
         self.until(lambda: self.granted is not None, timeout_s)
@@ -163,7 +164,7 @@ class Connection:
         return PublishError(f"{self._where}: {why}", blame=Blame.BROKER, reason="denied" if denied else "unavailable")
 
     def step(self, packets: int = _PACKETS_AT_ONCE) -> None:
-        """Writes what waits, and reads what has come, without waiting."""
+        """Does one round of network I/O without blocking: sends pending data, and reads up to ``packets`` packets."""
         client = self.client
         try:
             client.loop_write()
@@ -184,7 +185,7 @@ class Connection:
             raise self._failed("the connection has ended")
 
     def listen(self, done: Callable[[], object], seconds: float) -> bool:
-        """Reads until ``done``, and returns False if the time is over before."""
+        """Reads from the connection until ``done()`` is true. Returns False if ``seconds`` pass first."""
         deadline = time.monotonic() + seconds
         while not done():
             if (left_s := deadline - time.monotonic()) <= 0:
@@ -198,7 +199,7 @@ class Connection:
             raise self._failed(otherwise)
 
     def usable(self) -> bool:
-        """Returns whether a connection that was left alone can take another request."""
+        """Returns whether the connection can take another request after being idle."""
         if time.monotonic() > self._used_at + _KEEPALIVE_S:
             return False
         try:
@@ -212,7 +213,7 @@ class Connection:
         return self._answers.pop(cast(int, mid))
 
     def publish(self, messages: Sequence[Publish]) -> list[ReasonCode]:
-        """Returns the reason in each message's acknowledgement, which may be a refusal."""
+        """Publishes the messages with QoS 1, and returns the reason code of each acknowledgement, which may be a refusal."""
         window = min(WINDOW, getattr(self.granted, "ReceiveMaximum", WINDOW))
         sent, reasons = deque[int](), []
         for topic, payload, properties, retain in messages:
@@ -222,13 +223,14 @@ class Connection:
         return reasons + [self._answer(mid) for mid in sent]
 
     def tell(self, messages: Sequence[Publish]) -> None:
-        """Publishes, and raises the first refusal."""
+        """Publishes the messages, and raises PublishError for the first one that the server refuses."""
         for message, reason in zip(messages, self.publish(messages), strict=True):
             if reason.is_failure:
                 raise self._refusal(f"publishing to {message.topic!r}", reason)
 
     def subscribe(self, topics: str, *, retained: bool = False) -> None:
-        """Reads either retained messages, which need no acknowledgement, or only new ones."""
+        """Subscribes to the topic filter ``topics``. With ``retained``, it uses QoS 0 and gets the retained messages too.
+        Otherwise it uses QoS 1 and gets only new messages."""
         options = SubscribeOptions(0) if retained else SubscribeOptions(1, retainHandling=SubscribeOptions.RETAIN_DO_NOT_SEND)
         reason = self._answer(self.client.subscribe(topics, options=options)[1])
         if reason.value != options.QoS:
@@ -238,7 +240,7 @@ class Connection:
         self._answer(self.client.unsubscribe(topics)[1], timeout_s)
 
     def ping(self, timeout_s: float | None = None) -> None:
-        """Returns when the server has read all that was sent before. Needs no right."""
+        """Makes a round trip, which proves that the server has read everything sent before. It needs no permission."""
         self.unsubscribe("bothends/ping", timeout_s)
 
     def _refusal(self, act: str, reason: ReasonCode) -> PublishError:
@@ -251,5 +253,5 @@ class Connection:
 
     def close(self) -> None:
         self.client.disconnect()
-        if (own := self.client.socket()) is not None:
-            own.close()
+        if (sock := self.client.socket()) is not None:
+            sock.close()

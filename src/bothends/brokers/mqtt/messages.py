@@ -82,34 +82,36 @@ def encode(record: Outgoing) -> Encoded:
 
 
 def _header(name: str, text: str) -> tuple[str, bytes]:
-    """Returns a property as it is if it only looks encoded."""
+    """Converts an MQTT user property into a header, and decodes it if bothends encoded it in base64. An invalid encoding is
+    returned unchanged."""
     try:
         if name == _KEY_64:
             return _KEY, b64decode(text, validate=True)
         if name == _HEADER_64:
-            own, value = (b64decode(part, validate=True) for part in text.split(":"))
-            return own.decode("utf-8", "surrogateescape"), value
+            raw_name, value = (b64decode(part, validate=True) for part in text.split(":"))
+            return raw_name.decode("utf-8", "surrogateescape"), value
     except ValueError:
         return name, text.encode()
     return name, text.encode()
 
 
 def record_of(partition: Partition, message: Arrival) -> Record:
-    pairs, given = message.pairs, dict(message.pairs)
+    pairs, properties = message.pairs, dict(message.pairs)
     headers = [_header(name, text) for name, text in pairs if name not in (_KEY, _KEY_64, _TIME, _TOMBSTONE)]
-    key = next((_header(name, given[name])[1] for name in (_KEY, _KEY_64) if name in given), None)
-    if _TIME not in given:
+    key = next((_header(name, properties[name])[1] for name in (_KEY, _KEY_64) if name in properties), None)
+    if _TIME not in properties:
         headers = _of_another_program(partition.topic, message, headers)
         key = dict(headers).get("ce_partitionkey") if key is None else key
         if key is None and queue_of(partition.topic) is not None:
             key = message.topic.encode()
-    body = None if _TOMBSTONE in given else message.payload
-    if message.mid and (_TIME in given or any(name == "ce_id" for name, _ in headers)):
-        # A packet's number is the same at each delivery, but is used again later: only an id or a time tells those apart.
-        offset = offset_of(f"{message.mid}:{given.get(_TIME)}:{digest_of(Outgoing('', key, body, _hashable(pairs)))}")
+    body = None if _TOMBSTONE in properties else message.payload
+    if message.mid and (_TIME in properties or any(name == "ce_id" for name, _ in headers)):
+        # A packet id stays the same on redelivery, but is later reused for other messages. Only an event id or a send time
+        # tells those messages apart.
+        offset = offset_of(f"{message.mid}:{properties.get(_TIME)}:{digest_of(Outgoing('', key, body, _hashable(pairs)))}")
     else:
         offset = random.SystemRandom().getrandbits(63)
-    at_ms = int(given[_TIME]) if _MILLISECONDS.fullmatch(given.get(_TIME, "")) else -1
+    at_ms = int(properties[_TIME]) if _MILLISECONDS.fullmatch(properties.get(_TIME, "")) else -1
     return Record(RecordPosition(*partition, offset), key, body, headers, at_ms)
 
 
@@ -118,12 +120,13 @@ def _hashable(pairs: list[tuple[str, str]]) -> list[tuple[str, bytes]]:
 
 
 def _of_another_program(topic: str, message: Arrival, headers: list[tuple[str, bytes]]) -> list[tuple[str, bytes]]:
-    """Adds the headers that consumers need. CloudEvents' MQTT binding has attributes as user properties without a prefix."""
-    given = dict(headers)
-    found = {"ce_type": message.topic.encode(), "ce_source": topic.encode(), "mqtt-topic": message.topic.encode()}
-    for name, value in given.items():
-        if name in ("id", "type", "source") or ("specversion" in given and _ATTRIBUTE.fullmatch(name)):
-            found["content-type" if name == "datacontenttype" else f"ce_{name}"] = value
+    """Returns the headers of another program's message, plus the CloudEvents headers that consumers need. CloudEvents' MQTT
+    binding sends attributes as user properties without a prefix."""
+    existing = dict(headers)
+    derived = {"ce_type": message.topic.encode(), "ce_source": topic.encode(), "mqtt-topic": message.topic.encode()}
+    for name, value in existing.items():
+        if name in ("id", "type", "source") or ("specversion" in existing and _ATTRIBUTE.fullmatch(name)):
+            derived["content-type" if name == "datacontenttype" else f"ce_{name}"] = value
     if message.content_type:
-        found["content-type"] = message.content_type.encode()
-    return headers + [(name, value) for name, value in found.items() if name not in given]
+        derived["content-type"] = message.content_type.encode()
+    return headers + [(name, value) for name, value in derived.items() if name not in existing]

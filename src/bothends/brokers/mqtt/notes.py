@@ -1,8 +1,10 @@
-"""Keeps what MQTT does not know, topics and queues, in retained messages. Reading them takes over no session.
+"""Stores the metadata of topics and queues, which MQTT lacks, as notes in retained messages. Reading them takes over no
+session.
 
-MQTT marks neither the end of the retained messages nor their absence, and does not order them before live ones. So a read
-ends with a retained message of its own, which takes the same way. Servers keep that order, though MQTT does not make them,
-and may drop retained messages under load. So what leads to a write is read ``surely``: again, and with time for late ones.
+MQTT marks neither the end of the retained messages nor their absence, and does not order them before live messages. So a read
+ends with a retained end marker of its own, which takes the same path. Servers keep that order, although MQTT does not require
+it, and may drop retained messages under load. A read that decides about a write therefore passes ``surely``, which repeats the
+read and waits for late messages.
 """
 
 from __future__ import annotations
@@ -28,21 +30,21 @@ __all__ = ["IDENTITY", "PARTITIONS_MAX", "Note", "Notes", "level", "queue_note",
 IDENTITY = "bothends/broker"
 PARTITIONS_MAX = 256
 LATE_S = 0.5
-"""Seconds for which each sure read waits for a message that the read's end has overtaken."""
+"""Seconds for which a read with ``surely`` waits for a message that the end marker has overtaken."""
 _SURE_READS = 2
 _END_KEEP_S = 60
-"""Seconds after which the server removes the end of a read whose connection has failed."""
+"""Seconds after which the server removes the end marker of a read whose connection has failed."""
 
 
 class Note(msgspec.Struct, frozen=True, omit_defaults=True):
     id: NoteId
-    """Of a queue: changes when one of its sessions was lost."""
+    """The id of the broker, topic or queue. A queue's id changes when one of its sessions was lost."""
     partitions: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)] = 1
     owner: DatabaseId | None = None
 
 
 def level(name: str) -> str:
-    """Returns a name without slashes, colons and wildcards."""
+    """Escapes a name for use as one level of an MQTT topic, without slashes, colons or wildcards."""
     return quote(name, safe="")
 
 
@@ -55,7 +57,8 @@ def queue_note(place: Place) -> str:
 
 
 class Notes:
-    """Has a connection without a session, which is opened when it is needed."""
+    """Reads and writes the metadata notes that bothends stores in retained MQTT messages. It connects on demand, without a
+    session."""
 
     def __init__(self, address: Address) -> None:
         self.address = address
@@ -72,11 +75,11 @@ class Notes:
         """Returns the retained messages of a topic, or of a filter that ends in ``+``."""
         connection = self.connection()
 
-        def found() -> dict[str, Arrival]:
+        def matching() -> dict[str, Arrival]:
             return {message.topic: message for message in connection.arrived if topic_matches_sub(topics, message.topic)}
 
         def has_all() -> bool:
-            return not topics.endswith("+") and bool(found())
+            return not topics.endswith("+") and bool(matching())
 
         connection.arrived.clear()
         try:
@@ -91,7 +94,7 @@ class Notes:
         except PublishError:
             self.close()
             raise
-        return {topic: message for topic, message in found().items() if message.payload}
+        return {topic: message for topic, message in matching().items() if message.payload}
 
     def _read_to_end(self, connection: Connection, has_all: Callable[[], bool]) -> None:
         end = uuid.uuid4().bytes

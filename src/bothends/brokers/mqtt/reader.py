@@ -15,13 +15,13 @@ from bothends.telemetry import logs
 __all__ = ["SessionReader"]
 
 _ARRIVED_MAX = 10 * WINDOW
-"""Messages that wait here, above which no more are read. Only those with QoS 0 can exceed the window."""
+"""No more messages are read while this many wait here. Only messages with QoS 0 can exceed the receive window."""
 _log = logs.get("brokers")
 
 
 class SessionReader:
-    """Implements ``contract.Reader``. MQTT wants acknowledgements in the order of arrival, so a settled message waits for all
-    before it, and comes again with them."""
+    """Reads one MQTT session. Implements ``QueueReader``. MQTT requires acknowledgements in the order of arrival. So a settled
+    message is acknowledged only after all earlier ones, and until then would be redelivered with them."""
 
     def __init__(self, connection: Connection, partition: Partition) -> None:
         self.connection, self._partition = connection, partition

@@ -21,7 +21,8 @@ _VERSION, _DROPPED = "$SYS/broker/version", "$SYS/broker/publish/messages/droppe
 
 
 def queue_limit(address: Address, probe: int) -> Risk | None:
-    """Publishes ``probe`` empty messages to a session without a client, and counts those that it kept."""
+    """Tests whether the server drops queued messages: publishes ``probe`` empty messages to a session without a client, and
+    returns a risk if not all confirmed ones are kept."""
     if not probe:
         return None
     name = uuid.uuid4().hex
@@ -30,7 +31,8 @@ def queue_limit(address: Address, probe: int) -> Risk | None:
         connection.subscribe(topic)
     confirmed = kept = 0
     with closing(Connection(address)) as connection:
-        connection.tell([Publish(topic, b"")])  # a denial must not pass for an empty queue
+        # This raises on a denial, which would otherwise look like an empty queue.
+        connection.tell([Publish(topic, b"")])
         for start in range(1, probe, WINDOW):
             reasons = connection.publish([Publish(topic, b"")] * min(WINDOW, probe - start))
             confirmed += sum(not reason.is_failure for reason in reasons)
@@ -40,7 +42,8 @@ def queue_limit(address: Address, probe: int) -> Risk | None:
             while connection.arrived:
                 connection.client.ack(connection.arrived.popleft().mid, 1)
                 kept += 1
-        connection.ping()  # silence must not be that of an outage
+        # This raises in an outage, which would otherwise look like dropped messages.
+        connection.ping()
     Connection(address, session, keep_s=0).close()
     if kept > confirmed:
         return None
@@ -89,7 +92,7 @@ def _expiries(notes: Notes) -> Iterator[Risk]:
 def server_risks(notes: Notes, probe: int) -> list[Risk]:
     if unfit := changed_names(notes):
         return [unfit]
-    found = [
+    risks = [
         queue_limit(notes.address, probe)
         or Risk(
             "unknown", "queue_size", f"MQTT does not show how many messages a session keeps; {probe} were tried", _NO_LIMIT
@@ -97,13 +100,15 @@ def server_risks(notes: Notes, probe: int) -> list[Risk]:
         *_expiries(notes),
     ]
     try:
-        told = {name: message.payload for name, message in (notes.retained(_VERSION) | notes.retained(_DROPPED)).items()}
+        system_values = {
+            name: message.payload for name, message in (notes.retained(_VERSION) | notes.retained(_DROPPED)).items()
+        }
     except PublishError as error:
         if error.blame is not Blame.TOPIC:
             raise
-        told = {}
-    if (dropped := told.get(_DROPPED, b"")).isdigit() and int(dropped):
-        found.append(
+        system_values = {}
+    if (dropped := system_values.get(_DROPPED, b"")).isdigit() and int(dropped):
+        risks.append(
             Risk(
                 "warning",
                 "dropped",
@@ -111,9 +116,9 @@ def server_risks(notes: Notes, probe: int) -> list[Risk]:
                 _NO_LIMIT,
             )
         )
-    if told.get(_VERSION, b"").startswith(b"mosquitto"):
+    if system_values.get(_VERSION, b"").startswith(b"mosquitto"):
         return [
-            *found,
+            *risks,
             Risk(
                 "error",
                 "durability",
@@ -122,7 +127,7 @@ def server_risks(notes: Notes, probe: int) -> list[Risk]:
             ),
         ]
     return [
-        *found,
+        *risks,
         Risk(
             "unknown",
             "durability",

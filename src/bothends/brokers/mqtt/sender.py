@@ -16,7 +16,7 @@ from bothends.telemetry import logs
 __all__ = ["MqttSender"]
 
 _NOTE_S = 2.0
-"""Seconds for which a topic's note is believed, on the connection that has read it."""
+"""Seconds for which a topic's metadata is cached, on the connection that has read it."""
 _NO_SUBSCRIBER = 0x10
 _BLAMES = {
     NOT_AUTHORIZED: (Blame.TOPIC, "denied"),
@@ -28,7 +28,7 @@ _log = logs.get("brokers")
 
 
 class MqttSender:
-    """Implements ``contract.Sender``."""
+    """Publishes messages to an MQTT server. Implements ``TopicSender``."""
 
     def __init__(self, address: Address) -> None:
         self._notes = Notes(address)
@@ -48,8 +48,8 @@ class MqttSender:
             if most is not None and message.packet_bytes > most
         }
         fitting = {
-            index: Publish(f"{topic}/{one.spread % partitions}", one.payload, one.properties)
-            for index, one in enumerate(messages)
+            index: Publish(f"{topic}/{message.spread % partitions}", message.payload, message.properties)
+            for index, message in enumerate(messages)
             if index not in errors
         }
         for (index, sent), reason in zip(fitting.items(), connection.publish(list(fitting.values())), strict=True):
@@ -66,7 +66,8 @@ class MqttSender:
         return errors
 
     def _route(self, topic: str) -> tuple[Connection, int]:
-        """Reads the note again on each new connection: a server that has lost it has lost the sessions too."""
+        """Returns the connection and the topic's partition count. The topic's metadata is read again on each new connection,
+        because a server that has lost it has lost the consumers' sessions too."""
         connection = self._notes.connection()
         read_on, at_s, partitions = self._topics.get(topic, (None, 0.0, 0))
         if read_on is not connection or time.monotonic() > at_s + _NOTE_S:

@@ -1,5 +1,5 @@
-"""Manages topics and queues. A queue is a note, and one session for each partition, which the server fills while no worker is
-connected."""
+"""Manages topics and queues on an MQTT server. A queue consists of a metadata note and one persistent session for each
+partition, which the server fills while no worker is connected."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ from bothends.telemetry import logs
 __all__ = ["MqttServer", "session_of"]
 
 _DOUBTED_READS = 4
-"""Further sure reads of an identity that is missing though topics exist. A new one stops every relay."""
+"""How many more times a missing broker identity is read if topics exist, before a new one is made. A new identity stops every
+relay."""
 _FILTER = re.compile(r"(?!\$share/)(?:(?:\+|[^/+#]*)/)*(?:\+|#|[^/+#]*)")
 _FILTER_MAX = 1_000
 _log = logs.get("brokers")
@@ -36,11 +37,11 @@ def session_of(place: Place, number: int | str) -> str:
 
 
 def _filter_of(topic: str, number: int | str) -> str:
-    if (given := queue_of(topic)) is None:
+    if (topic_filter := queue_of(topic)) is None:
         return f"{topic}/{number}"
-    if not 0 < len(given) <= _FILTER_MAX or not given.isprintable() or not _FILTER.fullmatch(given):
+    if not 0 < len(topic_filter) <= _FILTER_MAX or not topic_filter.isprintable() or not _FILTER.fullmatch(topic_filter):
         raise ConfigError(f"{topic[:100]!r} is no topic filter; write it like queue:tills/+/sales, without $share")
-    return given
+    return topic_filter
 
 
 def _refuse(risk: Risk | None) -> None:
@@ -49,7 +50,8 @@ def _refuse(risk: Risk | None) -> None:
 
 
 class MqttServer:
-    """Implements ``contract.Server``. ``probe`` is the number of messages that a session must be seen to keep."""
+    """Manages the topics and queues of an MQTT server. Implements ``QueueBrokerAdmin``. ``probe`` is the number of messages
+    that a session must keep in a test before a queue is created."""
 
     def __init__(self, address: Address, probe: int, lease_s: int) -> None:
         self._address, self._probe, self._probed = address, probe, False
@@ -58,7 +60,8 @@ class MqttServer:
         """MQTT has no leases, but a worker that hangs keeps its partitions for so long."""
 
     def identity(self) -> str:
-        """Gives one only to a server without topics. On any other it has had one, which outboxes have recorded."""
+        """Returns the broker's identity, and creates one if the server has no topics yet. A server with topics has had an
+        identity, which outboxes have recorded, so a missing one raises PublishError."""
         if (note := self._notes.read(IDENTITY, surely=True)) is not None:
             return note.id
         if self._has_topics():
@@ -97,7 +100,8 @@ class MqttServer:
         return TopicState("ok", note.partitions) if note else TopicState("missing", detail="there is no such topic")
 
     def create_topic(self, name: str, partitions: int = 1) -> bool:
-        """Also gives the server an identity, before two relays can make one each."""
+        """Creates the topic, and returns False if it exists. Also gives the server an identity if it has none, so that two
+        relays do not each create one later."""
         if self._notes.read(IDENTITY, surely=True) is None and not (
             self._has_topics() and any(self._notes.read(IDENTITY, surely=True) for _ in range(_DOUBTED_READS))
         ):
@@ -134,7 +138,8 @@ class MqttServer:
         )
 
     def create(self, place: Place) -> bool:
-        """Connects only to sessions that the note does not have yet, so no worker is thrown out."""
+        """Creates the queue's missing sessions, and returns False if there were none. It connects only to sessions that the
+        queue's metadata does not list yet, so that no worker is disconnected."""
         _filter_of(place.topic, 0)
         topic = Note("") if queue_of(place.topic) is not None else self._notes.read(topic_note(place.topic), surely=True)
         if topic is None:
@@ -157,7 +162,8 @@ class MqttServer:
         return [Place(group, unquote(name.rpartition("/")[2])) for name in names]
 
     def delete(self, place: Place) -> None:
-        """Removes the note first, so that a worker does not begin the sessions again."""
+        """Deletes the queue and ends its sessions. The metadata is removed first, so that no worker starts the sessions
+        again."""
         count = self.partitions(place, surely=True)
         self._notes.write(queue_note(place), None)
         for number in range(count):
@@ -168,7 +174,8 @@ class MqttServer:
             self._notes.write(queue_note(place), replace(note, owner=database))
 
     def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> SessionReader:
-        """Subscribes each time: connecting begins a lost session anew, and the next worker could not tell that."""
+        """Connects to a partition's session and returns its reader. It subscribes every time: connecting recreates a lost
+        session without its subscription, and the next worker could not detect that."""
         if partition.number >= self.partitions(place):
             raise PublishError(f"the queue has no partition {partition.number}", blame=Blame.BROKER, reason="unknown_topic")
         connection = Connection(self._address, session_of(place, partition.number))
@@ -183,8 +190,8 @@ class MqttServer:
         return SessionReader(connection, partition)
 
     def _report_loss(self, place: Place, number: int, connection: Connection) -> None:
-        """Gives the queue another id, for which ``health`` shows ``topic_lost``. If that fails, ends the session again, so
-        that the next connection learns of the loss."""
+        """Reports a lost session by giving the queue a new id, for which ``health`` shows ``topic_lost``. If that fails, ends
+        the session again, so that the next connection detects the loss."""
         try:
             if (note := self._notes.read(queue_note(place))) is None:
                 raise PublishError(f"there is no queue for {place.topic!r}", blame=Blame.TOPIC, reason="unknown_topic")
@@ -206,7 +213,7 @@ class MqttServer:
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         topics, notes = _filter_of(topic, "+"), {"readwrite": "bothends/#"}
-        found = [
+        resources = [
             Resource(
                 "session",
                 session_of(Place(group, topic), "*"),
@@ -221,9 +228,9 @@ class MqttServer:
             for group in groups
         ]
         if queue_of(topic) is None:
-            found.insert(0, Resource("retained message", topic_note(topic), {"made by": "bothends topics create"}))
-            found.append(Resource("rights", "relay", {"write": topics} | notes))
-        return [*found, Resource("rights", "worker", {"read": topics} | notes)]
+            resources.insert(0, Resource("retained message", topic_note(topic), {"made by": "bothends topics create"}))
+            resources.append(Resource("rights", "relay", {"write": topics} | notes))
+        return [*resources, Resource("rights", "worker", {"read": topics} | notes)]
 
     def close(self) -> None:
         self._notes.close()

@@ -1,5 +1,5 @@
-"""Shares a consumer's sessions among its workers. A session has one client, and a second one throws the first out. So a worker
-connects only to the partitions that it holds in the consumer's database."""
+"""Shares a consumer's MQTT sessions among its workers. A session has one client, and a second client disconnects the first. So
+a worker connects only to the partitions that it holds in the consumer's database."""
 
 from __future__ import annotations
 
@@ -32,13 +32,14 @@ _log = logs.get("brokers")
 
 
 class _Counts(dict[str, int]):
-    """The number of sessions for each topic: the part of ``log.Records`` that groups need if they store no positions. The poll
-    thread fills it, so a member keeps its partitions while the broker is away."""
+    """The number of sessions for each topic. It implements the part of ``RecordLog`` that a group needs if it stores no
+    positions. The poll thread fills it, so a member keeps its partitions while the broker is unreachable."""
 
     polled_until_s = 0.0
 
     def topic(self, name: str) -> Topic | None:
-        """Is asked before each heartbeat, and prevents it if the worker hangs."""
+        """Returns the topic's metadata from the cached counts. Raises PublishError if the worker has stopped polling, which
+        stops its heartbeats."""
         if time.monotonic() > self.polled_until_s:
             raise PublishError("the worker does not poll", blame=Blame.BROKER, reason="unavailable")
         return Topic(f"mqtt:{name}", self[name]) if name in self else None
@@ -48,7 +49,8 @@ class _Counts(dict[str, int]):
 
 
 class _Arrival(threading.Event):
-    """Ends the wait of a poll when a session has something to read. Readers have no threads that could do that."""
+    """An event whose ``wait`` also returns when an MQTT session's socket is readable. MQTT readers have no threads that could
+    set it."""
 
     def __init__(self, readers: dict[Partition, Reader]) -> None:
         super().__init__()
@@ -59,7 +61,7 @@ class _Arrival(threading.Event):
 
     def set(self) -> None:
         super().set()
-        with suppress(OSError):  # it is full, and so readable, or the subscription is closed
+        with suppress(OSError):  # the socket is full, and so readable already, or it is closed
             self._waker.send(b"!")
 
     def wait(self, timeout: float | None = None) -> bool:
@@ -75,7 +77,8 @@ class _Arrival(threading.Event):
 
 
 class MqttSubscription(QueueSubscription):
-    """A worker that has not polled for ``lease_s`` lets its membership run out."""
+    """Reads the MQTT sessions of the partitions that this worker holds in its consumer group. If the worker has not polled for
+    ``lease_s``, its membership expires."""
 
     def __init__(
         self, server: MqttServer, members: Memberships, group: str, topics: Sequence[str], *, lease_s: float, **options: Any
@@ -100,8 +103,12 @@ class MqttSubscription(QueueSubscription):
             self._joined = True
         try:
             share = self._groups.beat(self._member, ())
-            held, surplus = {one for one in share.held if one.number < self._counts[one.topic]}, share.surplus
-        except StoreUnavailable:  # which the groups report; other workers may have the partitions by now
+            held, surplus = (
+                {partition for partition in share.held if partition.number < self._counts[partition.topic]},
+                share.surplus,
+            )
+        # The heartbeat thread reports this. Other workers may have the partitions by now.
+        except StoreUnavailable:
             held, surplus = set(), []
         if lost := [partition for partition in self._readers if partition not in held]:
             self._drop(lost, lost=True)
@@ -110,12 +117,13 @@ class MqttSubscription(QueueSubscription):
         if surplus:
             self._groups.give_up(self._member, surplus)
         held.difference_update(surplus)
-        for partition in [one for one in self._refusals if one not in held and one.topic in self._counts]:
+        for partition in [refused for refused in self._refusals if refused not in held and refused.topic in self._counts]:
             del self._refusals[partition]
         return sorted(held)
 
     def _count(self, topic: str) -> None:
-        """Learns how many sessions a queue has. A worker of another database is refused before it takes one."""
+        """Looks up and caches how many sessions the topic's queue has. A worker of another database is refused here, before it
+        takes over a session."""
         place = Place(self._group, topic)
         try:
             if (state := self._mqtt.state(place)) is None or not (count := self._mqtt.partitions(place)):
@@ -139,8 +147,11 @@ class MqttSubscription(QueueSubscription):
         return state
 
     def _refused(self, partition: Partition, error: PublishError) -> None:
-        """Warns once for a topic, not for each of its partitions."""
-        known = any(one.topic == partition.topic and old.blame is Blame.TOPIC for one, old in self._refusals.items())
+        """Records that a partition cannot be opened. Logs one warning for each topic, not for each partition."""
+        known = any(
+            refused.topic == partition.topic and earlier_error.blame is Blame.TOPIC
+            for refused, earlier_error in self._refusals.items()
+        )
         self._refusals[partition] = error
         if error.blame is Blame.TOPIC and not known:
             _log.warning(

@@ -44,7 +44,7 @@ _CHANNEL = (
 
 
 class Target:
-    """The checked content of a URL."""
+    """The validated settings of a ``pubsub://`` URL. It also builds the resource paths of topics and subscriptions."""
 
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
         user, host, path, query = parts_of(url)
@@ -52,15 +52,15 @@ class Target:
         if user or not re.fullmatch(_PROJECT, self.project) or not re.fullmatch(r"(([\w.-]+|\[[\w:]+\])(:\d{1,5})?)?", host):
             raise ConfigError(f"{self.shown}: write pubsub://HOST/PROJECT, or pubsub:///PROJECT for the global endpoint")
         self.endpoint = host if re.search(r":\d+$", host) else f"{host or GLOBAL}:443"
-        given = dict(parse_qsl(query, keep_blank_values=True)) | dict(options)
-        self.lease_s = math.ceil(self._seconds(given, "lease_s", 15, 1, 600))
-        self.wait_s = self._seconds(given, "wait_s", 20, 0.1, 90)
-        emulator = str(given.pop("emulator", "false")).lower()
+        settings = dict(parse_qsl(query, keep_blank_values=True)) | dict(options)
+        self.lease_s = math.ceil(self._seconds(settings, "lease_s", 15, 1, 600))
+        self.wait_s = self._seconds(settings, "wait_s", 20, 0.1, 90)
+        emulator = str(settings.pop("emulator", "false")).lower()
         self.emulator = emulator == "true"
         if emulator not in ("true", "false") or (self.emulator and not host):
             raise ConfigError(f"{self.shown}: emulator is true or false, and true needs the emulator's host and port")
-        if given:
-            raise ConfigError(f"{self.shown}: unknown option {min(given)!r}; there are emulator, lease_s and wait_s")
+        if settings:
+            raise ConfigError(f"{self.shown}: unknown option {min(settings)!r}; there are emulator, lease_s and wait_s")
 
     def _seconds(self, given: dict[str, Any], name: str, default: float, least: float, most: float) -> float:
         try:
@@ -79,7 +79,7 @@ class Target:
         return f"projects/{self.project}/topics/{_legal(name, 255)}"
 
     def subscriptions(self, group: str) -> str:
-        """Returns what begins the path of each subscription of this group, and of no other group's."""
+        """Returns the path prefix that all subscriptions of this consumer group share, and no other group's."""
         return f"projects/{self.project}/subscriptions/{_legal(group, 120)}~"
 
     def subscription(self, place: Place) -> str:
@@ -91,7 +91,8 @@ class Target:
 
 
 def _legal(name: str, most: int) -> str:
-    """Returns the name itself if Pub/Sub allows it. No such name has a ``+``, so the others cannot collide with one."""
+    """Returns ``name`` if Pub/Sub allows it, or else a sanitized form of at most ``most`` characters that ends in ``+`` and a
+    hash. No unchanged name has a ``+``, so the two kinds cannot collide."""
     if len(name) <= most and _PLAIN.fullmatch(name):
         return name
     digest = hashlib.sha256(name.encode(errors="surrogatepass")).hexdigest()[:32]
@@ -99,7 +100,7 @@ def _legal(name: str, most: int) -> str:
 
 
 class Client:
-    """One connection, made at the first request and again after it has failed. The SDK repeats no request."""
+    """One gRPC connection to Pub/Sub, opened at the first request and again after a failure. The SDK's retries are off."""
 
     def __init__(self, target: Target) -> None:
         self.target = target
@@ -109,7 +110,7 @@ class Client:
     def call(self, method: str, path: str, request: Any, timeout_s: float = CALL_S) -> Any:
         """Makes one request about the resource ``path``. Raises PublishError, whose cause is the SDK's error."""
         try:
-            client = next(one for one in self._clients or self._connect() if hasattr(one, method))
+            client = next(candidate for candidate in self._clients or self._connect() if hasattr(candidate, method))
             return getattr(client, method)(request=request, retry=None, timeout=time_left(timeout_s))
         except GoogleAuthError as error:
             raise PublishError(
@@ -137,16 +138,16 @@ class Client:
         return self._clients
 
     def _refusal(self, error: exceptions.GoogleAPICallError, method: str, path: str) -> PublishError:
-        said = f"{method} on {path}: {error.message}"
+        detail = f"{method} on {path}: {error.message}"
         match error:
             case exceptions.NotFound():
-                return PublishError(f"{said}; run: bothends topics create", blame=Blame.TOPIC, reason="unknown_topic")
+                return PublishError(f"{detail}; run: bothends topics create", blame=Blame.TOPIC, reason="unknown_topic")
             case exceptions.PermissionDenied() | exceptions.FailedPrecondition():  # such as a disabled encryption key
-                return PublishError(f"access denied: {said}", blame=Blame.TOPIC, reason="denied")
+                return PublishError(f"access denied: {detail}", blame=Blame.TOPIC, reason="denied")
             case exceptions.AlreadyExists():
-                return PublishError(said, blame=Blame.TOPIC, reason="exists")
+                return PublishError(detail, blame=Blame.TOPIC, reason="exists")
             case exceptions.InvalidArgument():
-                return PublishError(said, blame=Blame.MESSAGE if method == "publish" else Blame.TOPIC, reason="invalid")
+                return PublishError(detail, blame=Blame.MESSAGE if method == "publish" else Blame.TOPIC, reason="invalid")
             case exceptions.Unauthenticated():
                 reason = "denied"
             case exceptions.DeadlineExceeded():
@@ -155,7 +156,7 @@ class Client:
                 reason = "throttled"
             case _:
                 reason = "unavailable"
-        return PublishError(f"{self.target.shown}: {said}", blame=Blame.BROKER, reason=reason)
+        return PublishError(f"{self.target.shown}: {detail}", blame=Blame.BROKER, reason=reason)
 
     def close(self) -> None:
         channel, self._channel, self._clients = self._channel, None, ()

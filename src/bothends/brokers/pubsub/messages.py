@@ -26,12 +26,12 @@ from bothends.message import Record, RecordPosition
 __all__ = ["REQUEST_BYTES", "encode", "record_of"]
 
 REQUEST_BYTES = 9_990_000
-"""Of the 10 MB of a request, what is left for its messages."""
+"""Bytes that the messages of one request may have, out of Pub/Sub's 10 MB."""
 _TEXT_BYTES = 1_024
-"""Of an attribute's value, and of an ordering key."""
+"""The most bytes of an attribute's value, and of an ordering key."""
 _PARTS = ("bothends", *(f"bothends-{number}" for number in range(1, 68)))
 _PLAIN_MAX = 100 - len(_PARTS)
-"""Headers that are attributes of their own."""
+"""The most headers that are sent as attributes of their own."""
 _PLAIN_NAME = re.compile(r"(?!(?i:goog)|ce-|bothends(-\d+)?$)[!-~]{1,256}")
 _HASHED = "bothends-sha256-"
 _Message = PubsubMessage.pb()
@@ -41,7 +41,7 @@ class _Layout(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     headers: list[str | tuple[str, bytes]]
     """The name of an attribute, or a header's name with its value."""
     key: bytes | None = None
-    """Only if the ordering key is its hash."""
+    """The record's key. It is set only if the ordering key is a hash of it."""
     tombstone: bool = False
 
 
@@ -49,7 +49,7 @@ _layouts = msgspec.json.Decoder(_Layout)
 
 
 def _text(value: bytes) -> str:
-    """Returns the empty text for a value that Pub/Sub cannot carry as it is."""
+    """Decodes a value for use as an attribute or ordering key. Returns an empty string if it is too long or not UTF-8."""
     try:
         return value.decode() if len(value) <= _TEXT_BYTES else ""
     except UnicodeDecodeError:
@@ -98,7 +98,7 @@ def record_of(message: Any, partition: Partition, log: str) -> Record:
     parts = list(takewhile(attributes.__contains__, _PARTS))
     try:
         layout = _layouts.decode("".join(attributes[part] for part in parts))
-    except msgspec.DecodeError:  # another program's
+    except msgspec.DecodeError:  # the message comes from another program
         layout = _Layout([])
         headers = _foreign(attributes, message.message_id, partition.topic)
         key = key or dict(headers).get("ce_partitionkey")
@@ -106,9 +106,9 @@ def record_of(message: Any, partition: Partition, log: str) -> Record:
         for part in parts:
             del attributes[part]
         headers = [
-            _header(one, attributes.pop(one)) if isinstance(one, str) else one
-            for one in layout.headers
-            if not isinstance(one, str) or one in attributes
+            _header(header, attributes.pop(header)) if isinstance(header, str) else header
+            for header in layout.headers
+            if not isinstance(header, str) or header in attributes
         ]
         headers += [_header(*added) for added in sorted(attributes.items())]
     return Record(
@@ -134,7 +134,7 @@ def _foreign(attributes: Mapping[str, str], message_id: str, topic: str) -> list
     if "ce_datacontenttype" in headers:
         headers.setdefault("content-type", headers.pop("ce_datacontenttype"))
     if not headers.get("content-type", b"").lower().startswith(STRUCTURED.encode()):
-        kind = attributes.get("type") or attributes.get("eventType") or topic
-        for name, value in (("ce_id", message_id), ("ce_source", topic), ("ce_type", kind)):
+        event_type = attributes.get("type") or attributes.get("eventType") or topic
+        for name, value in (("ce_id", message_id), ("ce_source", topic), ("ce_type", event_type)):
             headers.setdefault(name, value.encode())
     return list(headers.items())

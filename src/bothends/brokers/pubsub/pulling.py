@@ -19,12 +19,13 @@ __all__ = ["ID", "PubSubQueue"]
 ID = "bothends-id"
 """The label that tells a subscription from an earlier one of its name."""
 _SHORT_WAIT_S = 2.0
-"""Stands for no wait: ``return_immediately`` is deprecated."""
+"""Seconds that a pull waits when the caller wants no wait, because ``return_immediately`` is deprecated."""
 _log = logs.get("brokers")
 
 
 class PubSubQueue:
-    """Implements ``queue.contract.Queue``. ``subscription`` has the settings that were found when the reader was opened."""
+    """Pulls and acknowledges the messages of one Pub/Sub subscription. Implements ``LeasedQueueClient``. ``subscription`` has
+    the settings that were found when the reader was opened."""
 
     def __init__(self, client: Client, subscription: Any, partition: Partition) -> None:
         self._client, self._partition, self._lease_s = client, partition, client.target.lease_s
@@ -43,15 +44,17 @@ class PubSubQueue:
             return []
         if received and self._first_lease_s != self._lease_s:
             try:
-                self.extend([one.ack_id for one in received])
+                self.extend([delivery.ack_id for delivery in received])
             except PublishError as error:
                 _log.debug("lease_not_set", error=error, effect="the subscription's deadline holds until the next renewal")
         return [
-            Taken(record_of(one.message, self._partition, self._id), one.ack_id, one.delivery_attempt != 1) for one in received
+            Taken(record_of(delivery.message, self._partition, self._id), delivery.ack_id, delivery.delivery_attempt != 1)
+            for delivery in received
         ]
 
     def _check(self) -> None:
-        """A pull that times out looks the same on an empty subscription, on a dead connection, and on one that was replaced."""
+        """Raises PublishError if the connection is dead or the subscription was recreated. A pull that times out looks the same
+        in those cases as on an empty subscription."""
         if self._client.call("get_subscription", self._path, {"subscription": self._path}).labels.get(ID, "") != self._id:
             raise PublishError(f"{self._path} was deleted and created again", blame=Blame.TOPIC, reason="unknown_topic")
 
@@ -65,11 +68,13 @@ class PubSubQueue:
         return [ticket for ticket, why in self._tell("acknowledge", tickets).items() if why.startswith("TRANSIENT")]
 
     def release(self, tickets: Sequence[Ticket]) -> None:
-        """Lets the leases run out. After a deadline of 0, Google's emulator delivers the later messages of a key first."""
+        """Gives messages back by shortening their leases to one second. With a deadline of 0, Google's emulator would deliver a
+        key's later messages first."""
         self._tell("modify_ack_deadline", tickets, ack_deadline_seconds=1)
 
     def _tell(self, method: str, tickets: Sequence[Ticket], **more: int) -> Mapping[Ticket, str]:
-        """Returns why tickets have failed. Only a subscription with exactly-once delivery tells that."""
+        """Calls the API ``method`` for these ack ids, and returns the reason for each that failed. Only a subscription with
+        exactly-once delivery reports such reasons."""
         try:
             self._client.call(method, self._path, {"subscription": self._path, "ack_ids": tickets, **more})
         except PublishError as error:

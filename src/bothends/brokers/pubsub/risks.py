@@ -13,7 +13,7 @@ from bothends.core.risks import Risk
 __all__ = ["exports", "subscription_risks", "topic_risks"]
 
 _BIGTABLE_CONFIG = 27
-"""The number of that field, which older SDKs do not know."""
+"""The protobuf field number of a subscription's ``bigtable_config``, which older SDKs do not know."""
 _REGIONAL = re.compile(r"([a-z0-9-]+)-pubsub\.googleapis\.com:\d+|pubsub\.([a-z0-9-]+)\.rep\.googleapis\.com:\d+")
 _TRANSFORM = Risk("warning", "transform", "a message transform can change or drop events", "remove it")
 
@@ -27,30 +27,30 @@ def exports(subscription: Any) -> bool:
     ) or any(field.field_number == _BIGTABLE_CONFIG and field.data for field in UnknownFieldSet(subscription))
 
 
-def _transforms(found: Any) -> bool:
-    return any(not one.disabled for one in found.message_transforms)
+def _transforms(resource: Any) -> bool:
+    return any(not transform.disabled for transform in resource.message_transforms)
 
 
-def topic_risks(found: Any, endpoint: str) -> Iterator[Risk]:
-    if _transforms(found):
+def topic_risks(topic: Any, endpoint: str) -> Iterator[Risk]:
+    if _transforms(topic):
         yield _TRANSFORM
-    if found.schema_settings.schema:
+    if topic.schema_settings.schema:
         yield Risk(
             "warning",
             "topic-schema",
-            f"it refuses events that do not fit {found.schema_settings.schema}, and those hold their keys in the outbox",
+            f"it refuses events that do not fit {topic.schema_settings.schema}, and those hold their keys in the outbox",
             "see that the schema fits every type of this topic",
         )
-    if found.kms_key_name:
+    if topic.kms_key_name:
         yield Risk(
             "unknown",
             "kms-key",
-            f"while Pub/Sub cannot use {found.kms_key_name}, it takes and delivers nothing, and waiting events expire",
+            f"while Pub/Sub cannot use {topic.kms_key_name}, it takes and delivers nothing, and waiting events expire",
             "keep the key enabled, and give Pub/Sub's service agent the role cloudkms.cryptoKeyEncrypterDecrypter",
         )
-    allowed = list(found.message_storage_policy.allowed_persistence_regions)
+    allowed = list(topic.message_storage_policy.allowed_persistence_regions)
     region = (match[1] or match[2]) if (match := _REGIONAL.fullmatch(endpoint)) else None
-    if found.message_storage_policy.enforce_in_transit and allowed and region not in allowed:
+    if topic.message_storage_policy.enforce_in_transit and allowed and region not in allowed:
         yield Risk(
             "warning" if region is None else "error",
             "storage-region",
@@ -59,22 +59,24 @@ def topic_risks(found: Any, endpoint: str) -> Iterator[Risk]:
         )
 
 
-def subscription_risks(found: Any) -> Iterator[Risk]:
-    if found.dead_letter_policy.dead_letter_topic:
+def subscription_risks(subscription: Any) -> Iterator[Risk]:
+    if subscription.dead_letter_policy.dead_letter_topic:
         yield Risk(
             "warning",
             "dead-letter-policy",
             "Pub/Sub takes a message out, and later ones of its key overtake it",
             "remove the policy: bothends keeps dead letters in your database",
         )
-    if "expiration_policy" not in found or found.expiration_policy.ttl:
+    if "expiration_policy" not in subscription or subscription.expiration_policy.ttl:
         yield Risk(
             "warning",
             "expiration",
             "Pub/Sub deletes the subscription with its messages when it is not used",
             "set its expiration period to never",
         )
-    if found.filter:
-        yield Risk("warning", "filter", f"it drops events that do not match {found.filter}", "see that all handled types match")
-    if _transforms(found):
+    if subscription.filter:
+        yield Risk(
+            "warning", "filter", f"it drops events that do not match {subscription.filter}", "see that all handled types match"
+        )
+    if _transforms(subscription):
         yield _TRANSFORM

@@ -1,4 +1,5 @@
-"""Publishes with single requests. Only the SDK's batching client pauses a key after a failure, so none must be resumed."""
+"""Publishes to Pub/Sub with plain requests. Only the SDK's batching client pauses a key after a failure, so no key has to be
+resumed."""
 
 from __future__ import annotations
 
@@ -14,28 +15,29 @@ from bothends.errors import Blame, PublishError
 __all__ = ["PubSubSender"]
 
 _SLOWEST_BYTES_S = 500_000
-"""Half of what Pub/Sub takes for one ordering key."""
+"""The upload rate that a request's timeout allows for: half of what Pub/Sub accepts for one ordering key."""
 
 
 class PubSubSender:
-    """Implements ``queue.contract.Sender``."""
+    """Publishes messages to Pub/Sub topics. Implements ``TopicSender``."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
 
     def send(self, topic: str, messages: Sequence[Any]) -> Mapping[int, PublishError]:
-        """One message that breaks the topic's schema fails its whole request. It is found by sending halves."""
+        """Publishes the messages, and returns the errors of the unconfirmed ones by index. One message that breaks the topic's
+        schema fails the whole request, so the request is halved until that message is found."""
         path, start, count = self._client.target.topic(topic), 0, len(messages)
-        while some := messages[start : start + count]:
+        while chunk := messages[start : start + count]:
             try:
-                self._publish(path, some)
-                start += len(some)
+                self._publish(path, chunk)
+                start += len(chunk)
             except PublishError as error:
                 if error.blame is not Blame.MESSAGE:
                     return dict.fromkeys(range(start, len(messages)), error)
-                if len(some) == 1:
+                if len(chunk) == 1:
                     return {start: error} | dict.fromkeys(range(start + 1, len(messages)), not_sent(error))
-                count = len(some) // 2
+                count = len(chunk) // 2
         return {}
 
     def _publish(self, path: str, messages: Sequence[Any]) -> None:

@@ -25,18 +25,18 @@ _EMULATOR_KEEP_S = 7 * 86_400
 _OWNER = tuple(f"bothends-owner-{number}" for number in range(8))
 """Labels with the database's id and address in base32, since a label has 63 lower-case letters and digits."""
 _CHANGE_S = 30.0
-"""Seconds for creating or deleting, which takes Pub/Sub several."""
+"""The timeout in seconds for creating or deleting a resource, which takes Pub/Sub several seconds."""
 _log = logs.get("brokers")
 
 
 class PubSubServer:
-    """Implements ``queue.contract.Server``."""
+    """Manages the topics and subscriptions of one Pub/Sub project. Implements ``QueueBrokerAdmin``."""
 
     def __init__(self, target: Target) -> None:
         self._target, self._client = target, Client(target)
 
     def _unless(self, reason: str, method: str, path: str, request: Mapping[str, Any], timeout_s: float = CALL_S) -> Any:
-        """Returns the answer, or None if the request is refused for this reason."""
+        """Makes one API request and returns its answer, or None if it fails with a PublishError that has this ``reason``."""
         try:
             return self._client.call(method, path, request, timeout_s)
         except PublishError as error:
@@ -86,34 +86,36 @@ class PubSubServer:
 
     def state(self, place: Place) -> QueueState | None:
         path = self._target.subscription(place)
-        if (found := self._unless("unknown_topic", "get_subscription", path, {"subscription": path})) is None:
+        if (subscription := self._unless("unknown_topic", "get_subscription", path, {"subscription": path})) is None:
             return None
         keep_s = max(
-            found.message_retention_duration.total_seconds() if found.message_retention_duration else 0,
-            found.topic_message_retention_duration.total_seconds() if found.topic_message_retention_duration else 0,
+            subscription.message_retention_duration.total_seconds() if subscription.message_retention_duration else 0,
+            subscription.topic_message_retention_duration.total_seconds()
+            if subscription.topic_message_retention_duration
+            else 0,
         )
-        policy = found.dead_letter_policy
+        policy = subscription.dead_letter_policy
         return QueueState(
             path.rpartition("/")[2],
-            found.enable_message_ordering,
+            subscription.enable_message_ordering,
             keep_s=keep_s or None,
             deliveries_max=(policy.max_delivery_attempts or 5) if policy.dead_letter_topic else None,
-            id=found.labels.get(ID, ""),
-            owner=_owner_of(found.labels),
-            broken=self._broken(place, found),
-            risks=tuple(subscription_risks(found)),
-            lease_s=max(found.ack_deadline_seconds, self._target.lease_s),
+            id=subscription.labels.get(ID, ""),
+            owner=_owner_of(subscription.labels),
+            broken=self._broken(place, subscription),
+            risks=tuple(subscription_risks(subscription)),
+            lease_s=max(subscription.ack_deadline_seconds, self._target.lease_s),
         )
 
-    def _broken(self, place: Place, found: Any) -> str:
-        if found.detached:
+    def _broken(self, place: Place, subscription: Any) -> str:
+        if subscription.detached:
             return "it is detached from its topic; delete it, and create it again"
-        if exports(type(found).pb(found)):
+        if exports(type(subscription).pb(subscription)):
             return "it pushes or exports its messages; make it a pull subscription"
-        if queue_of(place.topic) is None and found.topic != self._target.topic(place.topic):
+        if queue_of(place.topic) is None and subscription.topic != self._target.topic(place.topic):
             return (
-                f"its topic is {found.topic}, so it gets no events of {place.topic}; read what is left as queue:"
-                f"{found.name.rpartition('/')[2]}, delete it, and run: bothends topics create"
+                f"its topic is {subscription.topic}, so it gets no events of {place.topic}; read what is left as queue:"
+                f"{subscription.name.rpartition('/')[2]}, delete it, and run: bothends topics create"
             )
         return ""
 
@@ -151,7 +153,7 @@ class PubSubServer:
         for _ in range(10_000):  # the most subscriptions that a project can have
             request = {"project": project, "page_size": 1_000, "page_token": token}
             page = self._client.call("list_subscriptions", project, request)
-            for path in (one.name for one in page.subscriptions if one.name.startswith(prefix)):
+            for path in (subscription.name for subscription in page.subscriptions if subscription.name.startswith(prefix)):
                 place = Place(group, path.removeprefix(prefix))
                 places.append(place if self._target.subscription(place) == path else Place(group, f"queue:{path}"))
             if not (token := page.next_page_token):
@@ -163,17 +165,17 @@ class PubSubServer:
         self._unless("unknown_topic", "delete_subscription", path, {"subscription": path}, _CHANGE_S)
 
     def set_owner(self, place: Place, database: DatabaseId) -> None:
-        found = self._subscription(place)
-        labels = {name: value for name, value in found.labels.items() if name not in _OWNER} | _labels_of(database)
+        subscription = self._subscription(place)
+        labels = {name: value for name, value in subscription.labels.items() if name not in _OWNER} | _labels_of(database)
         labels.setdefault(ID, uuid.uuid4().hex)  # another tool has made it
-        request = {"subscription": {"name": found.name, "labels": labels}, "update_mask": {"paths": ["labels"]}}
-        if self._unless("invalid" if self._target.emulator else "", "update_subscription", found.name, request) is None:
-            _log.debug("owner_not_recorded", subscription=found.name, reason="Google's emulator changes no labels")
+        request = {"subscription": {"name": subscription.name, "labels": labels}, "update_mask": {"paths": ["labels"]}}
+        if self._unless("invalid" if self._target.emulator else "", "update_subscription", subscription.name, request) is None:
+            _log.debug("owner_not_recorded", subscription=subscription.name, reason="Google's emulator changes no labels")
 
     def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
-        target, found = self._target, self._subscription(place)
+        target, subscription = self._target, self._subscription(place)
         taking = Taking(target.lease_s, target.wait_s, take_max=1_000, tickets_max=1_000)
-        return LeasedReader(lambda: PubSubQueue(Client(target), found, partition), taking, wake)
+        return LeasedReader(lambda: PubSubQueue(Client(target), subscription, partition), taking, wake)
 
     # For operators
 
@@ -192,15 +194,17 @@ class PubSubServer:
                 else []
             )
         path = self._target.topic(topic)
-        found = self._unless("unknown_topic", "get_topic", path, {"topic": path}) if queue_of(topic) is None else None
-        return [] if found is None else list(topic_risks(found, self._target.endpoint))
+        settings = self._unless("unknown_topic", "get_topic", path, {"topic": path}) if queue_of(topic) is None else None
+        return [] if settings is None else list(topic_risks(settings, self._target.endpoint))
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         paths = {group: self._target.subscription(Place(group, topic)) for group in groups}
         actions = ("get", "consume") if queue_of(topic) is not None else ("get", "consume", "update")
         workers = [
-            Resource("rights", f"worker of {group}", {f"pubsub.subscriptions.{action}": one for action in actions})
-            for group, one in paths.items()
+            Resource(
+                "rights", f"worker of {group}", {f"pubsub.subscriptions.{action}": subscription_path for action in actions}
+            )
+            for group, subscription_path in paths.items()
         ]
         if queue_of(topic) is not None:
             return workers
@@ -214,9 +218,9 @@ class PubSubServer:
         }
         return [
             Resource("topic", path, {}),
-            *(Resource("subscription", one, settings) for one in paths.values()),
+            *(Resource("subscription", subscription_path, settings) for subscription_path in paths.values()),
             Resource("rights", "relay", dict.fromkeys(("pubsub.topics.get", "pubsub.topics.publish"), path)),
-            *(one._replace(settings=one.settings | {"pubsub.topics.get": path}) for one in workers),
+            *(rights._replace(settings=rights.settings | {"pubsub.topics.get": path}) for rights in workers),
         ]
 
     def close(self) -> None:
@@ -234,7 +238,7 @@ def _owner_of(labels: Mapping[str, str]) -> DatabaseId | None:
     if not (text := "".join(labels.get(name, "") for name in _OWNER)):
         return None
     try:
-        found = base64.b32decode(text + "=" * (-len(text) % 8), casefold=True).decode(errors="replace")
+        decoded = base64.b32decode(text + "=" * (-len(text) % 8), casefold=True).decode(errors="replace")
     except ValueError:
         return DatabaseId(text, "whose labels were edited")
-    return DatabaseId(*found.partition("\n")[::2])
+    return DatabaseId(*decoded.partition("\n")[::2])

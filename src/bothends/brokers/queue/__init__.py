@@ -1,5 +1,6 @@
-"""Shares the broker, its publishers and its subscriptions among brokers that keep queues, and no log.
+"""Provides the broker, publisher and subscription classes that all brokers with queues, and no log, share.
 
-A new adapter subclasses ``QueueBroker`` and implements ``contract.Server``. Its reader is a ``LeasedReader`` around a
-``Queue`` if the broker answers requests (SQS, Pub/Sub), or a ``Reader`` of its own if messages belong to a connection (MQTT).
+A new adapter subclasses ``QueueBroker`` and implements ``QueueBrokerAdmin``. If the broker answers requests (SQS, Pub/Sub), its
+reader is a ``LeasedQueueReader`` around a ``LeasedQueueClient``. If messages belong to a connection (MQTT), the adapter
+implements ``QueueReader`` itself.
 """

@@ -36,7 +36,8 @@ __all__ = ["QueueBroker", "ServerQueues"]
 
 
 class ServerQueues:
-    """Implements ``contract.Queues``. Any thread may use it: they take turns on one ``Server``."""
+    """Creates, inspects and subscribes to consumers' queues. Implements ``contract.Queues``. Any thread may use it: the threads
+    take turns on one ``QueueBrokerAdmin``."""
 
     def __init__(self, url: str, open_server: Callable[[], Server]) -> None:
         self._url, self._open_server = url, open_server
@@ -63,7 +64,7 @@ class ServerQueues:
         return False
 
     def unread(self, group: str, topics: Sequence[str]) -> dict[str, QueueState]:
-        """Returns, by topic, the group's queues that are not those of ``topics``. Needs the right to list queues."""
+        """Returns the group's queues for topics other than ``topics``, by topic. Needs the permission to list queues."""
         with self.server() as server:
             others = {
                 place.topic: state
@@ -101,17 +102,19 @@ class ServerQueues:
 
     def close(self) -> None:
         with self._using:
-            own, self._own = self._own, None
-            if own is not None:
-                own.close()
+            server, self._own = self._own, None
+            if server is not None:
+                server.close()
 
 
 class QueueBroker(ABC):
-    """Implements ``contract.Broker``. A subclass implements ``open_server``, ``open_sender`` and ``sending``."""
+    """The base class for brokers that have queues and no log. It implements ``contract.Broker``, and a subclass implements
+    ``open_server``, ``open_sender`` and ``sending``."""
 
     features = Features(trim=False, queues=True, positions=False)
     keep_s: ClassVar[float | None] = None
-    """The longest retention that the broker allows, and so the latest that a copy can come. None: there is no limit."""
+    """The longest retention that the broker allows, which is also the latest that a duplicate can arrive. None means no
+    limit."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -122,7 +125,7 @@ class QueueBroker(ABC):
 
     @abstractmethod
     def open_sender(self) -> Sender:
-        """Is called on the thread that will use the sender."""
+        """Opens a sender for publishing. It is called on the thread that will use the sender."""
 
     @abstractmethod
     def sending(self) -> Sending: ...
@@ -161,10 +164,12 @@ class QueueBroker(ABC):
         return self.queues.subscribe(group, topics, ordered=True, database=database, assigned=assigned, revoked=revoked)
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> None:
-        """Does nothing without ``adopt``: a subscription claims each queue as it opens it, and needs no right to list them."""
+        """With ``adopt``, makes ``database`` the owner of all the group's queues. Otherwise does nothing: a subscription claims
+        each queue as it opens it, and so needs no permission to list them."""
         with self.queues.server() as server:
-            for place in server.places(group) if adopt else ():
-                server.set_owner(place, database)
+            if adopt:
+                for place in server.places(group):
+                    server.set_owner(place, database)
 
     def topic(self, name: str, timeout_s: float | None = None) -> TopicState:
         if queue_of(name) is None:
@@ -175,7 +180,7 @@ class QueueBroker(ABC):
         return TopicState("ok", 1)
 
     def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
-        """Returns none: messages wait in the queues, whose ids a subscription reports."""
+        """Returns an empty dict. Messages wait in queues, not in topics, and a subscription reports the ids of its queues."""
         return {}
 
     def create_topic(self, name: str, partitions: int) -> bool:

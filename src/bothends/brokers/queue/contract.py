@@ -1,10 +1,12 @@
-"""Defines what the adapter of a broker with queues implements: ``Server``, ``Sender``, and ``Queue`` or ``Reader``.
+"""Defines what the adapter of a broker with queues implements: ``QueueBrokerAdmin``, ``TopicSender``, and ``LeasedQueueClient``
+or ``QueueReader``.
 
-Order needs no exclusive reader, only runs: each reader hands out the messages of a key without a hole, from the first one that
-is not settled. The inbox drops those that another reader has handled meanwhile.
+Ordering does not need an exclusive reader. It is enough that each reader hands out a key's messages without a gap, from the
+first one that is not settled. The inbox drops those that another reader has handled meanwhile.
 
-Each object is used by one thread at a time. Methods raise PublishError: with blame BROKER if the server does not answer within
-some seconds or throttles, with blame TOPIC and the reason ``unknown_topic`` or ``denied`` if that holds for one topic or queue.
+Each object is used by one thread at a time. Methods raise PublishError: with blame BROKER if the server throttles or does not
+answer within some seconds, and with blame TOPIC and the reason ``unknown_topic`` or ``denied`` if one topic or queue is missing
+or denied.
 """
 
 from __future__ import annotations
@@ -48,7 +50,8 @@ class Place(NamedTuple):
 
 
 class Taken(NamedTuple):
-    """One delivery. ``record.origin`` and ``record.log`` must be the same at each delivery, if the broker has ids."""
+    """One delivery of a message from a queue. If the broker has message ids, ``record.origin`` and ``record.log`` must be the
+    same at each delivery."""
 
     record: Record
     ticket: Ticket
@@ -57,13 +60,14 @@ class Taken(NamedTuple):
 
 
 def offset_of(message_id: str) -> int:
-    """Returns an offset for a broker whose messages have ids and no numbers."""
+    """Derives a 63-bit offset from a message id, for a broker whose messages have no sequence numbers."""
     return int.from_bytes(hashlib.sha256(message_id.encode()).digest()[:8]) >> 1
 
 
 def digest_of(record: Outgoing) -> str:
-    """Returns 64 characters for the broker's duplicate detection. The id alone would not do: two services may use one id, and a
-    conflict must arrive. Key and headers include source and id."""
+    """Returns a 64-character hash of the whole record, for the broker's duplicate detection. The event's id alone would not do:
+    two services may use the same id, and a conflicting event must still arrive. The key and the headers include the source and
+    the id."""
     digest = hashlib.sha256()
     headers = (part for name, value in record.headers for part in (name.encode(), value))
     for part in (record.topic.encode(), record.key, record.value, *headers):
@@ -82,23 +86,25 @@ class Encoded(NamedTuple):
 
 
 class Sending(NamedTuple):
-    """Says how records are packed into requests. A request has one topic, and a key is in one request at a time."""
+    """Describes how records are packed into publish requests. A request has one topic, and a key is in only one request at a
+    time."""
 
     encode: Callable[[Outgoing], Encoded]
-    """Does no I/O. Raises PublishError (MESSAGE, with the reason ``too_large`` or another) if the broker cannot carry it."""
+    """Encodes a record without any I/O. Raises PublishError (MESSAGE, with the reason ``too_large`` or another) if the broker
+    cannot carry it."""
     records_max: int
     bytes_max: int
     keys: Literal["once", "one", "any"]
     """``once``: entries fail one by one, so a request has each key once. ``one``: a request is atomic, and has one key, or
     only records without one. ``any``: a request is atomic."""
     threads: int = 8
-    """Requests at a time, each on a ``Sender`` of its own."""
+    """The most concurrent requests. Each has a ``TopicSender`` of its own."""
 
 
 class Sender(Protocol):
     def send(self, topic: str, messages: Sequence[Any]) -> Mapping[int, PublishError]:
-        """Makes one request. Returns the error of each entry that was not confirmed, by its index; raising one fails all.
-        Entries that fail with blame BROKER are sent again."""
+        """Publishes the messages in one request. Returns the error of each unconfirmed message, by index. Raising an error
+        fails them all. Messages that fail with blame BROKER are sent again."""
         ...
 
     def close(self) -> None: ...
@@ -108,7 +114,7 @@ class Sender(Protocol):
 
 
 class Taking(NamedTuple):
-    """Says how a ``Queue`` is used."""
+    """The lease duration, wait time and batch limits with which a ``LeasedQueueClient`` is called."""
 
     lease_s: float
     """Seconds for which a message belongs to its reader, after ``take`` and after each ``extend``."""
@@ -116,16 +122,18 @@ class Taking(NamedTuple):
     """Seconds that one ``take`` waits on an empty queue. Each request is billed, so this should be the broker's maximum."""
     take_max: int
     tickets_max: int
-    """Of one ``extend``, ``settle`` or ``release``."""
+    """The most tickets in one call of ``extend``, ``settle`` or ``release``."""
     threads: int = 4
-    """Calls of ``take`` at a time while there is a backlog, and as many of the other methods."""
+    """The most concurrent calls of ``take`` while there is a backlog. The other methods together get as many."""
 
 
 class Queue(Protocol):
-    """Makes requests to one queue, one per call. A ticket is valid on each object of that queue."""
+    """Receives and acknowledges the messages of one queue, with one request for each call. A ticket is valid on every client of
+    that queue."""
 
     def take(self, most: int, wait_s: float) -> list[Taken]:
-        """Returns as soon as there are messages. Those of a key come in order, from the first one that is not settled."""
+        """Receives up to ``most`` messages, and waits up to ``wait_s`` for the first. A key's messages come in order, from the
+        first one that is not settled."""
         ...
 
     def extend(self, tickets: Sequence[Ticket]) -> Sequence[Ticket]:
@@ -144,7 +152,7 @@ class Queue(Protocol):
 
 
 class QueueLost(Exception):
-    """A reader has lost a message that it had handed out, or its queue. It must be closed; a new one begins anew."""
+    """Raised when a reader has lost its queue, or a message that it had handed out. The reader must be closed and replaced."""
 
     def __init__(self, why: str, *, deleted: bool = False) -> None:
         super().__init__(why)
@@ -156,27 +164,28 @@ class Reader(Protocol):
 
     @property
     def problem(self) -> PublishError | None:
-        """Why requests fail now. The reader tries again by itself."""
+        """The error with which requests currently fail, or None. The reader retries by itself."""
         ...
 
     def take(self, most: int) -> list[Taken]:
-        """Returns up to ``most`` messages that have arrived, and asks for no more than the rest, if the broker counts
-        deliveries. Is called at each poll, and so keeps leases alive; with 0 while the worker is paused or busy, when it must
-        ask for none. Raises QueueLost."""
+        """Returns up to ``most`` messages that have arrived. If the broker counts deliveries, requests no more than are still
+        missing from ``most``. Every poll calls this, which keeps the leases alive. While the worker is paused or busy, ``most``
+        is 0, and no messages may be requested. Raises QueueLost."""
         ...
 
     def settle(self, offsets: Sequence[int]) -> None:
-        """Removes the messages with these offsets, soon. Ignores unknown ones."""
+        """Acknowledges the messages with these offsets, so that the broker soon removes them. Ignores unknown offsets."""
         ...
 
     def close(self, timeout_s: float) -> None:
-        """Finishes what ``settle`` began, and gives back all other messages."""
+        """Sends the pending acknowledgements, and gives all other messages back to the queue."""
         ...
 
 
 @runtime_checkable
 class Stoppable(Protocol):
-    """A reader whose broker counts deliveries. A worker that stops still runs the messages that have arrived."""
+    """A queue reader that can stop requesting messages, for a broker that counts deliveries. A stopping worker still handles
+    the messages that have arrived."""
 
     def stop_taking(self) -> None:
         """Asks the broker for no more messages, for good."""
@@ -185,10 +194,12 @@ class Stoppable(Protocol):
 
 @runtime_checkable
 class Releasing(Protocol):
-    """A reader that can give back single messages. Without that, they wait until the stopping worker's last run has ended."""
+    """A queue reader that can give back individual messages. With other readers, unhandled messages wait until the stopping
+    worker's last run has ended."""
 
     def keep_only(self, offsets: Collection[int]) -> None:
-        """Gives back the unsettled messages, except for these and others of their keys. Called again and again."""
+        """Gives all unsettled messages back to the queue, except those at ``offsets`` and others with the same keys. It is
+        called repeatedly while a worker stops."""
         ...
 
 
@@ -196,11 +207,12 @@ class Server(Protocol):
     """Manages topics and queues. Creating the object does no I/O."""
 
     def identity(self) -> str:
-        """Returns what tells this account, project or namespace from every other."""
+        """Returns a string that uniquely identifies the broker's account, project or namespace."""
         ...
 
     def ping(self, timeout_s: float) -> None:
-        """Must need no right. A refusal is an answer too, unless it says that the credentials are wrong."""
+        """Checks that the broker answers, without needing any permission. A refusal counts as an answer, unless it says that
+        the credentials are wrong."""
         ...
 
     def topic(self, name: str) -> TopicState: ...
@@ -208,7 +220,7 @@ class Server(Protocol):
     def create_topic(self, name: str) -> bool: ...
 
     def delete_topic(self, name: str) -> None:
-        """A missing topic is no error."""
+        """Deletes the topic. A missing topic is not an error."""
         ...
 
     def state(self, place: Place) -> QueueState | None: ...

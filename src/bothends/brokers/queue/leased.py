@@ -27,10 +27,10 @@ __all__ = ["AHEAD_MAX", "AHEAD_MIN", "LeasedReader"]
 T = TypeVar("T")
 
 AHEAD_MIN, AHEAD_MAX = 100, 2_000
-"""The limit of one reader's unsettled messages, however many its caller wants. Between the two it is twice what was settled in
-the last second."""
+"""The bounds of the limit on one reader's unsettled messages, however many its caller wants. Between them, the limit is twice
+the number that was settled in the last second."""
 _ARRIVED_BYTES = 16 * 1024 * 1024
-"""Bytes of messages that wait here, above which no more are asked for."""
+"""No more messages are requested while more than this many bytes wait here."""
 _LINGER_S = 0.02
 """Seconds that settlements wait for others to fill their request. The next messages of their keys wait too."""
 _SETTLE_TRIES = 5
@@ -44,14 +44,15 @@ _log = logs.get("brokers")
 class _Lease:
     ticket: Ticket
     since_s: float
-    """When it began, or was last renewed."""
+    """When the lease began, or was last renewed."""
     key: bytes | None
     renewing: bool = False
 
 
 class LeasedReader:
-    """Implements ``contract.Reader``. ``now`` is a monotonic clock. Safety does not rest on it: a lease that ends unnoticed
-    only makes two workers meet at the inbox."""
+    """Reads a queue whose messages are leased, as in SQS and Pub/Sub. Implements ``QueueReader``. ``now`` is a monotonic clock.
+    Correctness does not depend on it: if a lease ends unnoticed, two workers get the message, and the inbox drops the
+    duplicate."""
 
     def __init__(
         self,
@@ -66,14 +67,14 @@ class LeasedReader:
         self._takers = threads(connect, taking.threads, "take", wake)
         self._keepers = threads(connect, taking.threads, "settle", wake)
         self._requests: list[tuple[Future[Any], str, Callable[[Any], None], Callable[[], None]]] = []
-        """Each with its kind, and what to do with its answer and after its failure."""
+        """The running requests, each with its kind and its callbacks for success and failure."""
         self._takes: dict[Future[list[Taken]], int] = {}
         """Requests for messages in the order in which they were made, with how many each has asked for."""
         self._leases: dict[int, _Lease] = {}
         self._arrived: deque[Taken] = deque()
         self._arrived_bytes = 0
         self._done: list[tuple[Ticket, int]] = []
-        """Tickets to settle, each with its tries."""
+        """The tickets that wait to be settled, each with its number of tries so far."""
         self._done_since_s = self._look_at_s = self._not_before_s = self._ask_at_s = 0.0
         self._settled: deque[tuple[float, int]] = deque()
         self._backlog = self._answered = self._stopping = False
@@ -81,7 +82,7 @@ class LeasedReader:
         self._failures = self._empties = 0
         self._lost: QueueLost | None = None
         self._closed = threading.Event()
-        """Set by the poll thread, and read by those that take."""
+        """Set by the poll thread, and read by the client threads that receive messages."""
 
     @property
     def problem(self) -> PublishError | None:
@@ -94,7 +95,8 @@ class LeasedReader:
             raise self._lost
         self._flush()
         if "settle" in self._problems and not self._done and all(kind != "settle" for _, kind, *_ in self._requests):
-            del self._problems["settle"]  # all were given up; if that matters, their messages come again
+            # Every acknowledgement was given up. Any message that is still in the queue is delivered again.
+            del self._problems["settle"]
         taken = [self._arrived.popleft() for _ in range(min(most, len(self._arrived)))]
         self._arrived_bytes -= _size(taken)
         if len(taken) < most and not self._stopping:
@@ -112,7 +114,7 @@ class LeasedReader:
         others = [offset for offset, lease in self._leases.items() if offset not in kept and lease.key not in keys]
         for tickets in _chunks([self._leases.pop(offset).ticket for offset in others], self._taking.tickets_max):
             self._keepers.submit(partial(_release, tickets))
-        self._arrived = deque(one for one in self._arrived if one.record.origin.offset in self._leases)
+        self._arrived = deque(delivery for delivery in self._arrived if delivery.record.origin.offset in self._leases)
         self._arrived_bytes = _size(list(self._arrived))
 
     def settle(self, offsets: Sequence[int]) -> None:
@@ -141,7 +143,8 @@ class LeasedReader:
     # Answers
 
     def _collect(self) -> None:
-        """Takes in the answers that have come. A key's messages are in one answer at a time, so their order is free."""
+        """Processes the requests that have finished. Their order does not matter, because a key's messages are in only one
+        answer at a time."""
         requests, self._requests = self._requests, []
         for request in requests:
             future, kind, answered, failed = request
@@ -185,11 +188,12 @@ class LeasedReader:
             self._requests.append((future, "take", partial(self._took, most, now_s), _nothing))
 
     def _take(self, most: int, wait_s: float, queue: Queue) -> list[Taken]:
-        """Runs on a client thread, which may outlive this reader."""
+        """Receives messages on a client thread, which may outlive this reader. If the reader was closed meanwhile, gives them
+        back."""
         taken = queue.take(most, wait_s)
         if not self._closed.is_set():
             return taken
-        for tickets in _chunks([one.ticket for one in taken], self._taking.tickets_max):
+        for tickets in _chunks([delivery.ticket for delivery in taken], self._taking.tickets_max):
             _release(tickets, queue)
         return []
 
@@ -198,12 +202,13 @@ class LeasedReader:
         self._ask_at_s = 0.0 if taken else asked_s + _EMPTY.after(self._empties)
         self._backlog, self._answered = 2 * len(taken) >= most, True
         now_s = self._now()
-        for one in taken:
-            offset = one.record.origin.offset
-            if offset not in self._leases:  # else it is in flight here, and only its newest ticket is valid
-                self._arrived.append(one)
-                self._arrived_bytes += _size([one])
-            self._leases[offset] = _Lease(one.ticket, now_s, one.record.key)
+        for delivery in taken:
+            offset = delivery.record.origin.offset
+            # Otherwise this reader has the message already, and only replaces its ticket.
+            if offset not in self._leases:
+                self._arrived.append(delivery)
+                self._arrived_bytes += _size([delivery])
+            self._leases[offset] = _Lease(delivery.ticket, now_s, delivery.record.key)
 
     # Leases
 
@@ -223,11 +228,11 @@ class LeasedReader:
             for offset, lease in self._leases.items()
             if not lease.renewing and lease.since_s + lease_s / 3 <= now_s
         ]
-        for some in _chunks(due, self._taking.tickets_max):
-            for _, lease in some:
+        for chunk in _chunks(due, self._taking.tickets_max):
+            for _, lease in chunk:
                 lease.renewing = True
-            future = self._keepers.submit(partial(_extend, [lease.ticket for _, lease in some]))
-            self._requests.append((future, "extend", partial(self._renewed, some, now_s), partial(_not_renewed, some)))
+            future = self._keepers.submit(partial(_extend, [lease.ticket for _, lease in chunk]))
+            self._requests.append((future, "extend", partial(self._renewed, chunk, now_s), partial(_not_renewed, chunk)))
 
     def _renewed(self, leases: Sequence[tuple[int, _Lease]], asked_s: float, lost: Sequence[Ticket]) -> None:
         gone = set(lost)
@@ -244,13 +249,14 @@ class LeasedReader:
         while self._done and (everything or (now_s >= self._not_before_s and self._keepers.free())):
             if len(self._done) < most and self._leases and now_s < self._done_since_s + _LINGER_S and not everything:
                 return
-            some, self._done = self._done[:most], self._done[most:]
-            future = self._keepers.submit(partial(_settle, [ticket for ticket, _ in some]))
-            again = partial(self._settle_again, some)
+            chunk, self._done = self._done[:most], self._done[most:]
+            future = self._keepers.submit(partial(_settle, [ticket for ticket, _ in chunk]))
+            again = partial(self._settle_again, chunk)
             self._requests.append((future, "settle", again, partial(again, None)))
 
     def _settle_again(self, tried: Sequence[tuple[Ticket, int]], failed: Sequence[Ticket] | None) -> None:
-        """A ticket that is given up only brings its message again, as a duplicate."""
+        """Queues the ``failed`` acknowledgements for another try, or all of ``tried`` if ``failed`` is None. After
+        ``_SETTLE_TRIES`` a ticket is dropped, which only makes its message arrive again as a duplicate."""
         self._done += [
             (ticket, tries + 1) for ticket, tries in tried if (failed is None or ticket in failed) and tries + 1 < _SETTLE_TRIES
         ]
@@ -281,7 +287,7 @@ def _nothing() -> None:
 
 
 def _size(taken: Sequence[Taken]) -> int:
-    return sum(len(one.record.value or b"") for one in taken)
+    return sum(len(delivery.record.value or b"") for delivery in taken)
 
 
 def _chunks(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:

@@ -45,7 +45,8 @@ class _Stored:
 
 
 class MemoryServer:
-    """Implements ``Server`` and ``Sender`` with one lock around everything. Leases end by the clock ``now``."""
+    """Keeps topics and queues in memory, with one lock around everything. Implements ``QueueBrokerAdmin`` and ``TopicSender``.
+    Leases end by the clock ``now``."""
 
     def __init__(self, now: Callable[[], float] = time.monotonic, lease_s: float = 60.0) -> None:
         self.now, self.lease_s = now, lease_s
@@ -77,10 +78,10 @@ class MemoryServer:
 
     def state(self, place: Place) -> QueueState | None:
         with self.changed:
-            if (found := self.stored(place)) is None:
+            if (queue := self.stored(place)) is None:
                 return None
-            oldest_s = next((time.time() - one.at_ms / 1000 for one in found.messages.values()), None)
-            return found.state._replace(waiting=len(found.messages), oldest_s=oldest_s)
+            oldest_s = next((time.time() - message.at_ms / 1000 for message in queue.messages.values()), None)
+            return queue.state._replace(waiting=len(queue.messages), oldest_s=oldest_s)
 
     def create(self, place: Place) -> bool:
         with self.changed:
@@ -95,8 +96,8 @@ class MemoryServer:
         """Makes a queue as another program would, or changes its ``settings``, which are fields of ``QueueState``."""
         with self.changed:
             new = _Stored(QueueState(f"{place.group} {place.topic}".strip(), ordered=True, id=uuid.uuid4().hex))
-            found = self._queues.setdefault(place, new)
-            found.state = found.state._replace(**settings)
+            queue = self._queues.setdefault(place, new)
+            queue.state = queue.state._replace(**settings)
 
     def places(self, group: str) -> list[Place]:
         with self.changed:
@@ -112,17 +113,17 @@ class MemoryServer:
 
     def send(self, topic: str, messages: Sequence[Outgoing]) -> Mapping[int, PublishError]:
         with self.changed:
-            queues = [found for place, found in self._queues.items() if place.topic == topic]
+            queues = [queue for place, queue in self._queues.items() if place.topic == topic]
             if topic not in self._topics and (queue_of(topic) is None or not queues):
                 raise _missing(topic)
-            if any(len(found.messages) + len(messages) > RECORDS_MAX for found in queues):
+            if any(len(queue.messages) + len(messages) > RECORDS_MAX for queue in queues):
                 raise PublishError(
                     f"a queue of {topic!r} has {RECORDS_MAX} messages: read or delete it", blame=Blame.BROKER, reason="full"
                 )
             for sent in messages:
                 offset = next(self._offsets)
-                for found in queues:
-                    found.messages[offset] = _Message(sent, time.time_ns() // 1_000_000)
+                for queue in queues:
+                    queue.messages[offset] = _Message(sent, time.time_ns() // 1_000_000)
             self.changed.notify_all()
             return {}
 
@@ -141,7 +142,8 @@ class MemoryServer:
 
 
 class MemoryQueue:
-    """Implements ``Queue``. A ticket is an offset with the number of its delivery."""
+    """A client of one in-memory queue. Implements ``LeasedQueueClient``. A ticket is a message's offset with its delivery
+    count."""
 
     def __init__(self, server: MemoryServer, place: Place) -> None:
         self._server, self._place, self._stored = server, place, server.stored(place)
@@ -157,29 +159,35 @@ class MemoryQueue:
 
     def _take(self, most: int) -> list[Taken]:
         messages, now_s = self._messages(), self._server.now()
-        busy = {one.sent.key for one in messages.values() if one.until_s > now_s} - {None}
-        free = ((offset, one) for offset, one in messages.items() if one.until_s <= now_s and one.sent.key not in busy)
+        busy = {message.sent.key for message in messages.values() if message.until_s > now_s} - {None}
+        free = (
+            (offset, message)
+            for offset, message in messages.items()
+            if message.until_s <= now_s and message.sent.key not in busy
+        )
         taken = []
-        for offset, one in itertools.islice(free, most):
-            one.deliveries, one.until_s = one.deliveries + 1, now_s + self._server.lease_s
-            topic, key, value, headers = one.sent
-            record = Record(RecordPosition(topic, 0, offset), key, value, tuple(headers), one.at_ms, self._server.identity())
-            taken.append(Taken(record, (offset, one.deliveries), one.deliveries > 1))
+        for offset, message in itertools.islice(free, most):
+            message.deliveries, message.until_s = message.deliveries + 1, now_s + self._server.lease_s
+            topic, key, value, headers = message.sent
+            record = Record(
+                RecordPosition(topic, 0, offset), key, value, tuple(headers), message.at_ms, self._server.identity()
+            )
+            taken.append(Taken(record, (offset, message.deliveries), message.deliveries > 1))
         return taken
 
     def _leased(self, tickets: Sequence[Any]) -> dict[Ticket, _Message]:
         messages, now_s = self._messages(), self._server.now()
         return {
-            (offset, delivery): one
+            (offset, delivery): message
             for offset, delivery in tickets
-            if (one := messages.get(offset)) is not None and one.deliveries == delivery and one.until_s > now_s
+            if (message := messages.get(offset)) is not None and message.deliveries == delivery and message.until_s > now_s
         }
 
     def extend(self, tickets: Sequence[Ticket]) -> Sequence[Ticket]:
         with self._server.changed:
             leased = self._leased(tickets)
-            for one in leased.values():
-                one.until_s = self._server.now() + self._server.lease_s
+            for message in leased.values():
+                message.until_s = self._server.now() + self._server.lease_s
             return [ticket for ticket in tickets if ticket not in leased]
 
     def settle(self, tickets: Sequence[Any]) -> Sequence[Ticket]:
@@ -193,8 +201,8 @@ class MemoryQueue:
 
     def release(self, tickets: Sequence[Ticket]) -> None:
         with self._server.changed:
-            for one in self._leased(tickets).values():
-                one.until_s = 0.0
+            for message in self._leased(tickets).values():
+                message.until_s = 0.0
             self._server.changed.notify_all()
 
     def close(self) -> None:

@@ -30,7 +30,7 @@ _QUEUED_MAX = 100_000
 _AGAIN = Backoff(0.05, 2.0)
 
 _Key = bytes | int
-"""A record without a key is its own key: its number."""
+"""The key by which records are ordered. A record without a key uses its sequence number."""
 
 
 @dataclass(slots=True)
@@ -43,7 +43,7 @@ class _Batch:
 
 class _Entry(NamedTuple):
     number: int
-    """Counts the records of this publisher."""
+    """The record's sequence number within this publisher."""
     batch: _Batch
     place: int
     key: _Key
@@ -54,15 +54,16 @@ class _Entry(NamedTuple):
 @dataclass(slots=True)
 class _Topic:
     waiting: dict[_Key, deque[_Entry]] = field(default_factory=dict)
-    """Has each key with records that wait or are in a request."""
+    """The unsent records of each key. A key stays listed while one of its records is in a request."""
     ready: deque[_Key] = field(default_factory=deque)
     """Keys whose next record may be sent now."""
     keyless: deque[_Key] = field(default_factory=deque)
-    """The same for records without a key, if they need requests of their own."""
+    """Like ``ready``, for records without a key, if the broker needs separate requests for them."""
 
 
 class QueuePublisher:
-    """Implements ``contract.Publisher``. Requests begin in ``poll``, so that they are as full as they can be."""
+    """Publishes batches to a broker with queues. Implements ``contract.Publisher``. Requests are started only in ``poll``, so
+    that they are as full as possible."""
 
     def __init__(self, connect: Callable[[], Sender], sending: Sending) -> None:
         self._sending, self._woken = sending, threading.Event()
@@ -88,27 +89,27 @@ class QueuePublisher:
                 blame=Blame.BROKER,
                 reason="full",
             )
-        whole = _Batch(batch, len(records), len(records))
+        progress = _Batch(batch, len(records), len(records))
         self._unreported += len(records)
         if not records:
-            self._ended.append(whole)
-        for place, record in enumerate(records):
+            self._ended.append(progress)
+        for index, record in enumerate(records):
             number = next(self._numbers)
             if self._culprit is not None:
-                self._end(whole, place, not_sent(self._culprit))
+                self._end(progress, index, not_sent(self._culprit))
                 continue
             try:
                 encoded = self._sending.encode(record)
             except PublishError as error:
                 self._culprit, self._stop_at = error, number
-                self._end(whole, place, error)
+                self._end(progress, index, error)
                 continue
             key = number if record.key is None else record.key
             topic = self._topics.get(record.topic) or self._topics.setdefault(record.topic, _Topic())
             if key not in topic.waiting:
                 topic.waiting[key] = deque()
                 self._line(topic, key).append(key)
-            topic.waiting[key].append(_Entry(number, whole, place, key, *encoded))
+            topic.waiting[key].append(_Entry(number, progress, index, key, *encoded))
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
         threads, deadline = self._open(), time.monotonic() + timeout_s
@@ -142,13 +143,13 @@ class QueuePublisher:
     def _pack(self, topic: _Topic) -> list[_Entry]:
         """Takes the records of the next request. Fails those that come after a refused one."""
         sending, entries, size = self._sending, list[_Entry](), 0
-        lines = [line for line in (topic.ready, topic.keyless) if line]
-        line = min(lines, key=lambda line: topic.waiting[line[0]][0].number)
-        while line:
-            key = line[0]
+        ready_queues = [keys for keys in (topic.ready, topic.keyless) if keys]
+        keys = min(ready_queues, key=lambda keys: topic.waiting[keys[0]][0].number)
+        while keys:
+            key = keys[0]
             waiting, before = topic.waiting[key], len(entries)
             if waiting[0].number > self._stop_at:
-                self._give_up(topic, line.popleft())
+                self._give_up(topic, keys.popleft())
                 continue
             while (
                 waiting
@@ -161,8 +162,8 @@ class QueuePublisher:
                 size += entries[-1].size
             if len(entries) == before:
                 break
-            line.popleft()
-            if sending.keys == "one" and line is topic.ready:
+            keys.popleft()
+            if sending.keys == "one" and keys is topic.ready:
                 break
         return entries
 
@@ -181,35 +182,35 @@ class QueuePublisher:
             self._answered(self._topics[name], entries, errors)
 
     def _answered(self, topic: _Topic, entries: Sequence[_Entry], errors: Mapping[int, PublishError]) -> None:
-        again: list[_Entry] = []
-        away: PublishError | None = None
+        retries: list[_Entry] = []
+        broker_error: PublishError | None = None
         for index, entry in enumerate(entries):
             error = errors.get(index)
             if error is not None and error.blame is Blame.BROKER:
-                again.append(entry)
-                away = error
+                retries.append(entry)
+                broker_error = error
                 continue
             if error is not None and entry.number < self._stop_at:
                 self._culprit, self._stop_at = error, entry.number
             self._end(entry.batch, entry.place, error)
-        for entry in reversed(again):
+        for entry in reversed(retries):
             topic.waiting[entry.key].appendleft(entry)
         for key in dict.fromkeys(entry.key for entry in entries):
             if topic.waiting[key]:
                 self._line(topic, key).append(key)
             else:
                 del topic.waiting[key]
-        self._failures = self._failures + 1 if away else 0
-        if away is None:
+        self._failures = self._failures + 1 if broker_error else 0
+        if broker_error is None:
             self._logged.succeeded()
         else:
-            self._logged.failed(away)
+            self._logged.failed(broker_error)
             self._not_before_s = time.monotonic() + _AGAIN.after(self._failures, random.random())
-            self._broken = self._broken or (away if away.lasts else None)
+            self._broken = self._broken or (broker_error if broker_error.lasts else None)
 
-    def _end(self, batch: _Batch, place: int, error: PublishError | None) -> None:
+    def _end(self, batch: _Batch, index: int, error: PublishError | None) -> None:
         if error is not None:
-            batch.failures[place] = error
+            batch.failures[index] = error
         batch.open -= 1
         if not batch.open:
             self._ended.append(batch)

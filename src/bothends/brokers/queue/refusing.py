@@ -34,7 +34,7 @@ class _Consumer(Protocol):
 
 
 def check_consumer(consumer: _Consumer, broker: Broker) -> None:
-    """Raises ConfigError if the consumer needs what this broker does not have. Asks the broker nothing."""
+    """Raises ConfigError if the consumer needs a feature that this broker lacks. Makes no request to the broker."""
     name, url, format = consumer.name, mask(broker.url), consumer.format
     foreign = [topic for topic in consumer.topics if queue_of(topic) is not None]
     if foreign and not broker.features.queues:

@@ -33,7 +33,7 @@ _log = logs.get("brokers")
 
 
 class Readable(Protocol):
-    """The part of ``Server`` that a subscription needs."""
+    """The part of ``QueueBrokerAdmin`` that a subscription needs: it inspects a queue, claims it, and opens its reader."""
 
     def state(self, place: Place) -> QueueState | None: ...
 
@@ -45,8 +45,9 @@ class Readable(Protocol):
 
 
 class QueueSubscription:
-    """Implements ``contract.Subscription``. Each queue is a partition that every worker has. If a reader loses a message, its
-    whole partition is revoked, so that no more of it begins, and is assigned again with a new reader."""
+    """Reads a consumer's queues. Implements ``contract.Subscription``. Each queue appears as one partition that every worker
+    holds. If a reader loses a message, the whole partition is revoked, so that no more of its messages start, and is then
+    assigned again with a new reader."""
 
     def __init__(
         self,
@@ -64,7 +65,7 @@ class QueueSubscription:
         self._ordered, self._database = ordered, database
         self._assigned, self._revoked = assigned, revoked
         self._readers: dict[Partition, Reader] = {}
-        """In the order in which they are read next."""
+        """The open readers, in the order in which they are read next."""
         self._states: dict[str, QueueState] = {}
         self._paused: set[Partition] = set()
         self._limits: Mapping[str, int] = {}
@@ -123,7 +124,8 @@ class QueueSubscription:
         self._assigned([partition])
 
     def _checked(self, place: Place, state: QueueState) -> QueueState:
-        """Refuses a queue that can break a promise, and claims one without an owner, which may give it an id."""
+        """Validates a queue and returns its state. Raises ConfigError if it is broken, cannot keep a required order, or belongs
+        to another database. Claims a queue that has no owner, which may give it an id."""
         if state.broken:
             raise ConfigError(f"consumer {place.group}: {state.name!r}: {state.broken}")
         if self._ordered:
@@ -159,19 +161,20 @@ class QueueSubscription:
             paused = partition in self._paused or (self._stopping and not isinstance(reader, Stoppable))
             most = min(max_records - len(records), left.get(partition.topic, max_records))
             try:
-                found = reader.take(0 if paused else most)
+                deliveries = reader.take(0 if paused else most)
             except QueueLost as lost:
                 self._lose(partition, lost)
                 continue
-            if found:
+            if deliveries:
                 if partition.topic in left:
-                    left[partition.topic] -= len(found)
+                    left[partition.topic] -= len(deliveries)
                 self._readers[partition] = self._readers.pop(partition)
-                again = again or any(one.again for one in found)
+                again = again or any(delivery.again for delivery in deliveries)
                 if self._states[partition.topic].ordered:
-                    records += [one.record for one in found]
-                else:  # a key would make later messages wait for a failed one
-                    records += [replace(one.record, key=None) for one in found]
+                    records += [delivery.record for delivery in deliveries]
+                # The queue keeps no order, so drop the key. It would make later messages wait for a failed one.
+                else:
+                    records += [replace(delivery.record, key=None) for delivery in deliveries]
         if again:
             self._assigned([])
         return records
@@ -199,33 +202,36 @@ class QueueSubscription:
     def _report(self) -> None:
         """Reports an outage while any queue fails. ``status`` finds a missing one by itself."""
         problems = (*self._refusals.values(), *(reader.problem for reader in self._readers.values()))
-        if (problem := next((one for one in problems if one is not None and one.reason != "unknown_topic"), None)) is not None:
+        if (
+            problem := next((error for error in problems if error is not None and error.reason != "unknown_topic"), None)
+        ) is not None:
             outages.lost(self._url, self._group, problem)
         else:
             outages.back(self._url, self._group)
 
     def state(self, topic: str) -> QueueState:
-        """Returns the queue of a topic that has delivered, as it was when it was opened."""
+        """Returns the state of a topic's queue, as of when it was opened. The topic must have delivered a message."""
         return self._states[topic]
 
     def must_spare_keys(self) -> bool:
-        """Returns whether to ask for no more at a time than one thread will soon run: a queue may answer with messages of one
-        key, and allows few deliveries."""
+        """Returns whether the worker should request only as many messages at a time as one thread will soon handle. That holds
+        for an ordered queue with a low delivery limit, because all messages of an answer may have the same key."""
         return any(state.ordered and has_low_limit(state) for state in self._states.values())
 
     def limit(self, limits: Mapping[str, int]) -> None:
-        """Later polls return at most so many messages of each of these topics."""
+        """Sets the most messages that each later poll returns for each of these topics."""
         self._limits = limits
 
     def stop_taking(self) -> None:
-        """Later polls return only messages that were asked for before."""
+        """Stops requesting messages. Later polls return only those that were requested before."""
         self._stopping = True
         for reader in self._readers.values():
             if isinstance(reader, Stoppable):
                 reader.stop_taking()
 
     def keep_only(self, positions: Sequence[RecordPosition]) -> None:
-        """After ``stop_taking``. Gives back other messages than these, where the broker can, so that other workers run them."""
+        """Gives unsettled messages back to their queues, where the broker supports it, so that other workers handle them. Keeps
+        those at ``positions`` and others with the same keys. Call it after ``stop_taking``."""
         for partition, reader in self._readers.items():
             if isinstance(reader, Releasing):
                 reader.keep_only([position.offset for position in positions if position[:2] == partition])

@@ -36,19 +36,20 @@ _HEARTBEAT_S = 15
 
 
 def settings_of(url: str, options: dict[str, Any]) -> tuple[Nodes, Retention]:
-    """Returns the nodes, and how long new topics keep their messages. ``options`` override the URL's query."""
+    """Parses an AMQP URL into a connector for its nodes and the retention of new topics. ``options`` override the URL's
+    query."""
     address, _, query = url.partition("?")
-    given = {"heartbeat": _HEARTBEAT_S} | dict(parse_qsl(query)) | options
-    keep_s = keep_s_of(given, url)
+    settings = {"heartbeat": _HEARTBEAT_S} | dict(parse_qsl(query)) | options
+    keep_s = keep_s_of(settings, url)
     try:
-        retention = Retention(keep_s, float(given.pop("segment_mb", 100)))
+        retention = Retention(keep_s, float(settings.pop("segment_mb", 100)))
         if not 0 < retention.segment_mb < math.inf:
             raise ValueError("segment_mb is more than 0")
         _, hosts, path, _ = parts_of(address)
         login, nodes = address.removesuffix(hosts + path), hosts.split(",")
         if len(nodes) > 1 and not all(nodes):
             raise ValueError("a host is empty")
-        return Nodes([pika.URLParameters(f"{login}{node}{path}?{urlencode(given)}") for node in nodes]), retention
+        return Nodes([pika.URLParameters(f"{login}{node}{path}?{urlencode(settings)}") for node in nodes]), retention
     except (ValueError, TypeError) as error:
         why = (
             str(error)
@@ -80,18 +81,19 @@ class RabbitBroker(RecordsBroker):
         return RabbitRecords(self._nodes, self._retention)
 
     def had_cluster_id(self, earlier: str) -> bool:
-        """Returns whether an earlier release, which took the id from the node that it reached, called this broker so."""
+        """Returns whether ``earlier`` is an id that an earlier release used for this broker. Those releases took the id from
+        whichever node they reached."""
         with closing(self._nodes.connect()) as connection:
             return has_had(connection, self.cluster_id(), earlier)
 
     def window(self, topic: str) -> Window:
-        """Returns a window without a limit, since a stream keeps its last segment for ever. A topic whose note has no
-        retention counts as made with that of the URL."""
+        """Returns how long the topic can still deliver a record. There is no upper limit, because a stream keeps its last
+        segment for ever. If the topic's metadata has no retention, the URL's is assumed as the minimum."""
         with self._using:
-            found = None if queue_of(topic) is not None else self._records.topic(topic)
-        if found is None:
+            metadata = None if queue_of(topic) is not None else self._records.topic(topic)
+        if metadata is None:
             return Window(topic, None)
-        return Window(topic, None, (self._retention.keep_s or 0.0) if found.least_s is None else found.least_s)
+        return Window(topic, None, (self._retention.keep_s or 0.0) if metadata.least_s is None else metadata.least_s)
 
     def risks(self, topic: str | None = None) -> list[Risk]:
         return (
@@ -149,8 +151,8 @@ class RabbitBroker(RecordsBroker):
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
         """Returns how far the group is behind. For a queue that is the number of messages that wait in it."""
         queues = [topic for topic in topics if queue_of(topic) is not None]
-        found = [Lag(topic, 0, 0, 0, count) for topic in queues if (count := self._waiting(topic)) is not None]
-        return found + super().lag(group, [topic for topic in topics if topic not in queues])
+        queue_lags = [Lag(topic, 0, 0, 0, count) for topic in queues if (count := self._waiting(topic)) is not None]
+        return queue_lags + super().lag(group, [topic for topic in topics if topic not in queues])
 
     def starts(self, topics: Sequence[str], start: StartAt) -> dict[Partition, int]:
         _refuse_queues(topics)

@@ -37,17 +37,19 @@ __all__ = ["ANSWER_S", "Nodes", "RabbitConnection", "unavailable"]
 T = TypeVar("T")
 
 ANSWER_S = 3.0
-"""A server that takes longer for one answer counts as away, and the connection is closed."""
+"""Seconds after which a server that has not answered counts as unreachable, and the connection is closed."""
 _CLOSE_S = 0.25
 _REFUSED = re.compile(r"ACCESS_REFUSED|NOT_ALLOWED - access to vhost '.*' refused for user '[^']*'(?!:)")
-"""A refusal that goes on to give a cause, such as a limit on connections or a vhost that is starting, ends by itself."""
+"""Matches a permanent refusal. One that goes on to give a cause, such as a connection limit or a vhost that is starting, is
+temporary."""
 _THREAD = "bothends-rabbitmq"
 _numbers = itertools.count(1)
 
 
 def unavailable(error: object) -> PublishError:
     text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
-    # pika also guesses these two when the network fails during the login. Then they have no answer of the server.
+    # pika also raises these two as a guess when the network fails during the login. Only a real refusal includes the server's
+    # answer.
     if isinstance(error, ProbableAuthenticationError | ProbableAccessDeniedError) and _REFUSED.search(text):
         return PublishError(
             f"RabbitMQ: access denied: {text}; check user, password and vhost in the URL, and that the user "
@@ -66,8 +68,8 @@ def unavailable(error: object) -> PublishError:
 
 
 class RabbitConnection:
-    """Sends requests to the server, and raises PublishError (BROKER) whenever it cannot be used. ``answer_s`` limits the wait
-    for one answer, by default to ``ANSWER_S``."""
+    """A connection to RabbitMQ whose event loop runs in its own thread. Its methods raise PublishError (BROKER) when it cannot
+    be used. ``answer_s`` limits the wait for one answer, by default to ``ANSWER_S``."""
 
     def __init__(self, parameters: pika.ConnectionParameters | pika.URLParameters, answer_s: float | None = None) -> None:
         self.answer_s = ANSWER_S if answer_s is None else answer_s
@@ -197,7 +199,7 @@ class RabbitConnection:
 
     def _on_channel_closed(self, channel: Channel, error: BaseException) -> None:
         with self._lock:
-            asked = [future for future, one in self._waiting.items() if one is channel]
+            asked = [future for future, request_channel in self._waiting.items() if request_channel is channel]
         for future in asked:
             _settle(future, error)
 
@@ -231,7 +233,7 @@ class RabbitConnection:
 
 
 class Nodes:
-    """Connects to one of a cluster's nodes: to the one that answered last, or else to the next."""
+    """Connects to a RabbitMQ cluster. It tries the node that answered last, and then the others in turn."""
 
     def __init__(self, parameters: Sequence[pika.URLParameters]) -> None:
         self._parameters, self._turn = parameters, 0
@@ -258,6 +260,6 @@ class Nodes:
 
 
 def _settle(future: Future[Any], answer: object) -> None:
-    """Ends a request with its answer or its error. Does nothing if it has ended already."""
+    """Completes a request's future with its answer or its error. Does nothing if the future is done already."""
     with contextlib.suppress(InvalidStateError):
         future.set_result(answer)

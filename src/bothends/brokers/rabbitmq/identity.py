@@ -1,8 +1,9 @@
-"""Keeps the id of a vhost at the server, since each node of a cluster reports its own name unless ``cluster_name`` is set.
+"""Stores the id of a vhost at the server, since each node of a cluster reports its own name unless ``cluster_name`` is set.
 
 The id is the name that the first node reported, which is what earlier releases have recorded in the databases. They may have
-reached other nodes too, so each node's name leaves a mark. All names begin with the prefix of the groups, on which a user
-that only publishes may lack permissions. For such a user the id is the name of the node.
+reached other nodes too, so a marker exchange is declared for each other node's name. All these objects' names begin with the
+prefix of the consumer groups, on which a user that only publishes may lack permissions. For such a user the id is the name of
+the node.
 """
 
 from __future__ import annotations
@@ -24,16 +25,17 @@ _NOTE = f"{GROUP}.broker"
 def identity_of(
     connection: RabbitConnection, virtual_host: str, patiently: Callable[[], AbstractContextManager[RabbitConnection]]
 ) -> str:
-    """Returns the id, and marks the name of the connection's node. ``patiently`` opens a connection for writing the note."""
-    identity = here = f"{connection.cluster_name}/{virtual_host}"
+    """Returns the vhost's stored id, and stores it first if there is none. Also declares a marker for the connected node's
+    name, if that differs. ``patiently`` opens a connection with a long timeout for writing the id."""
+    identity = node_identity = f"{connection.cluster_name}/{virtual_host}"
     with unless_denied():
         if (note := Notes(connection).read(_NOTE)) is None:
             with patiently() as other:
-                note = Notes(other).settle(_NOTE, here.encode())
+                note = Notes(other).settle(_NOTE, node_identity.encode())
         identity = identity_in(note)
-        if here != identity:
+        if node_identity != identity:
             with Notes(connection).asking(_NOTE) as ask:
-                ask("exchange_declare", _mark(identity, here), "fanout", durable=True, internal=True)
+                ask("exchange_declare", _mark(identity, node_identity), "fanout", durable=True, internal=True)
     return identity
 
 
@@ -46,5 +48,6 @@ def has_had(connection: RabbitConnection, identity: str, earlier: str) -> bool:
 
 
 def _mark(identity: str, name: str) -> str:
-    """Includes the id, so that definitions which are imported into another cluster do not make it pass for this one."""
+    """Returns the name of the exchange that marks the node ``name`` as part of the broker ``identity``. It depends on the id,
+    so that another cluster that imports these definitions does not pass for this one."""
     return f"{_NOTE}.{hashlib.sha256(repr((identity, name)).encode()).hexdigest()[:32]}"

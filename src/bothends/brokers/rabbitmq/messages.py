@@ -133,7 +133,8 @@ def message_of(record: Outgoing, partition: int) -> tuple[str, str | bytes, byte
     if REPLY_TO in headers or REQUEST_ID in headers:
         known |= _request_properties(headers)
     properties = pika.BasicProperties(headers=headers, delivery_mode=2, timestamp=now_ms // 1000, **known)
-    # ``size`` counts letters, and not the prefixes of names.
+    # So far ``size`` counts characters instead of bytes, and leaves out the prefixes of names. Near the limit, measure the
+    # encoded size.
     if size + _SHORT_MAX * len(headers) > _HEADERS_MAX and (size := sum(map(len, properties.encode()))) > _PROPERTIES_MAX:
         raise PublishError(
             f"key and headers have {size} bytes when encoded, and RabbitMQ takes {_PROPERTIES_MAX}; send fewer headers",
@@ -146,12 +147,12 @@ def message_of(record: Outgoing, partition: int) -> tuple[str, str | bytes, byte
 
 
 def _request_properties(headers: dict[str, Any]) -> dict[str, Any]:
-    """Returns the properties by which other programs answer a request, or recognise a reply. They send replies straight to a
-    queue, so they are given the first stream of the topic."""
-    found = {"correlation_id": headers.get(REQUEST_ID, headers.get("ce_id"))}
+    """Returns the AMQP properties by which other programs answer a request, or recognise a reply. Such programs send replies
+    straight to a queue, so ``reply_to`` names the first stream of the reply topic."""
+    properties = {"correlation_id": headers.get(REQUEST_ID, headers.get("ce_id"))}
     if isinstance(topic := headers.get(REPLY_TO), str) and is_reply_topic(topic):
-        found["reply_to"] = stream(topic, 0)
-    return {name: value for name, value in found.items() if value and len(_bytes(value)) <= _SHORT_MAX}
+        properties["reply_to"] = stream(topic, 0)
+    return {name: value for name, value in properties.items() if value and len(_bytes(value)) <= _SHORT_MAX}
 
 
 def _bytes(value: Any) -> bytes:
@@ -165,24 +166,27 @@ def _name(name: str | bytes) -> str:
 def record_of(
     partition: Partition, offset: int, properties: pika.BasicProperties, routing_key: str, body: bytes, log: str
 ) -> Record:
-    given: dict[Any, Any] = dict(properties.headers or {})  # the connection's thread may still read them
-    given.pop(OFFSET, None)
-    stamp = given.pop(STAMP, None)
-    by_bothends = given.pop(PARTITION, None) is not None
-    key, tombstone = given.pop(KEY, None), given.pop(_TOMBSTONE, False)
-    again = {name: match[1] for name in given if isinstance(name, str) and (match := _AGAIN_NAME.fullmatch(name))}
+    raw_headers: dict[Any, Any] = dict(properties.headers or {})  # the connection's thread may still read them
+    raw_headers.pop(OFFSET, None)
+    stamp = raw_headers.pop(STAMP, None)
+    by_bothends = raw_headers.pop(PARTITION, None) is not None
+    key, tombstone = raw_headers.pop(KEY, None), raw_headers.pop(_TOMBSTONE, False)
+    again = {name: match[1] for name in raw_headers if isinstance(name, str) and (match := _AGAIN_NAME.fullmatch(name))}
     if not by_bothends:
-        given = {name: value for name, value in given.items() if value is not None or not _name(name).startswith("ce_")}
-        found, known_as = _cloud_events_of(given), properties.type or routing_key
-        if properties.message_id and _bytes(found.get("ce_type", known_as)) == _bytes(known_as):
-            # Inboxes of earlier releases know it by its properties, so another id would repeat its effect.
-            found = {name: value for name, value in found.items() if name not in ("ce_id", "ce_source")}
-        given |= found
-    headers = [(_name(name), _bytes(value)) for name, value in given.items() if name not in again]
-    headers += [(_name(again[name]), _bytes(given[name])) for name in sorted(again)]
+        raw_headers = {
+            name: value for name, value in raw_headers.items() if value is not None or not _name(name).startswith("ce_")
+        }
+        attributes, known_as = _cloud_events_of(raw_headers), properties.type or routing_key
+        if properties.message_id and _bytes(attributes.get("ce_type", known_as)) == _bytes(known_as):
+            # Inboxes of earlier releases recorded this message under the id from its AMQP properties. With a different id it
+            # would be handled twice.
+            attributes = {name: value for name, value in attributes.items() if name not in ("ce_id", "ce_source")}
+        raw_headers |= attributes
+    headers = [(_name(name), _bytes(value)) for name, value in raw_headers.items() if name not in again]
+    headers += [(_name(again[name]), _bytes(raw_headers[name])) for name in sorted(again)]
     if not by_bothends:
-        headers += _attributes_of(partition.topic, properties, routing_key, given)
-        key = given.get("ce_partitionkey") if key is None else key
+        headers += _attributes_of(partition.topic, properties, routing_key, raw_headers)
+        key = raw_headers.get("ce_partitionkey") if key is None else key
     return Record(
         RecordPosition(*partition, offset),
         None if key is None else _bytes(key),
@@ -201,25 +205,26 @@ def _time_ms(stamp: object, timestamp: int | None) -> int:
     return -1
 
 
-def _cloud_events_of(given: dict[Any, Any]) -> dict[str, Any]:
-    """Returns the attributes that another producer has sent with another prefix, under the names that bothends reads."""
-    found = {}
-    for name, value in given.items():
+def _cloud_events_of(raw_headers: dict[Any, Any]) -> dict[str, Any]:
+    """Returns the CloudEvents attributes that another producer has sent under a different header prefix, renamed to the headers
+    that bothends reads."""
+    attributes = {}
+    for name, value in raw_headers.items():
         if value is not None and (match := _CLOUD_EVENTS.fullmatch(_name(name))):
             attribute = match[1].lower()
-            ours = "content-type" if attribute == "datacontenttype" else f"ce_{attribute}"
-            if ours not in given:
-                found[ours] = value.isoformat() if isinstance(value, datetime) else value
-    return found
+            header_name = "content-type" if attribute == "datacontenttype" else f"ce_{attribute}"
+            if header_name not in raw_headers:
+                attributes[header_name] = value.isoformat() if isinstance(value, datetime) else value
+    return attributes
 
 
 def _attributes_of(
-    topic: str, properties: pika.BasicProperties, routing_key: str, given: dict[Any, Any]
+    topic: str, properties: pika.BasicProperties, routing_key: str, raw_headers: dict[Any, Any]
 ) -> list[tuple[str, bytes]]:
     """Returns the headers that bothends consumers need, from the AMQP properties of another producer's message."""
-    found = {name: getattr(properties, field) for field, name in ATTRIBUTES}
-    found["ce_type"] = found["ce_type"] or routing_key
-    found["ce_source"] = found["ce_source"] or topic
+    attributes = {name: getattr(properties, field) for field, name in ATTRIBUTES}
+    attributes["ce_type"] = attributes["ce_type"] or routing_key
+    attributes["ce_source"] = attributes["ce_source"] or topic
     if properties.reply_to:
-        found |= {REPLY_TO: b"queue:" + _bytes(properties.reply_to), REQUEST_ID: properties.correlation_id}
-    return [(name, _bytes(value)) for name, value in found.items() if value and name not in given]
+        attributes |= {REPLY_TO: b"queue:" + _bytes(properties.reply_to), REQUEST_ID: properties.correlation_id}
+    return [(name, _bytes(value)) for name, value in attributes.items() if value and name not in raw_headers]

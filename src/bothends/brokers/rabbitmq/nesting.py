@@ -15,7 +15,8 @@ _PROPERTIES_AT = 19
 
 
 class LenientConnection(pika.SelectConnection):
-    """Delivers such a message with its tables and arrays as bytes. This relies on how pika walks through its buffer."""
+    """A pika connection that also delivers messages whose headers nest too deeply for pika. Their tables and arrays arrive as
+    bytes. It relies on how pika walks through its buffer."""
 
     _buffer_at = _frame_at = 0
     """Numbers of received bytes before the buffer, and before the present frame."""
@@ -33,7 +34,8 @@ class LenientConnection(pika.SelectConnection):
 
 
 def _flattened(encoded: bytes) -> BasicProperties:
-    """Decodes properties that have headers. Tables, arrays and bytes all begin with their length, so only the tag changes."""
+    """Decodes AMQP properties, and leaves the headers that are tables or arrays as raw bytes. All three types begin with their
+    length, so only the type tag has to change."""
     flat, flags, at = bytearray(encoded), int.from_bytes(encoded[:2], "big"), 2
     for flag in (BasicProperties.FLAG_CONTENT_TYPE, BasicProperties.FLAG_CONTENT_ENCODING):
         if flags & flag:

@@ -32,9 +32,9 @@ _AT_ONCE = 200
 
 
 class ConfirmedChannel:
-    """Publishes on one channel. It remembers records that were sent and are not confirmed yet. If they are appended again, it
-    only waits for their confirmation, so a slow server gets no record twice. A confirmation counts only if the topic's seal
-    still exists afterwards."""
+    """Publishes on one RabbitMQ channel and waits for publisher confirms. It remembers records that were sent and are not
+    confirmed yet. If they are published again, it only waits for their confirmation, so a slow server gets no record twice. A
+    confirmation counts only if the topic's sentinel exchanges (see ``seals.py``) still exist afterwards."""
 
     def __init__(self, connection: RabbitConnection, topic_of: Callable[[str], Topic | None], seals: Seals) -> None:
         self._connection, self._topic_of, self._seals = connection, topic_of, seals
@@ -97,9 +97,9 @@ class ConfirmedChannel:
                 self._confirmed += 1
                 self._early.remove(self._confirmed)
             if frame.method.multiple:
-                self._early = {one for one in self._early if one > self._confirmed}
+                self._early = {early_tag for early_tag in self._early if early_tag > self._confirmed}
         if self._confirmed >= self._wanted:
-            self._replies = {one for one in self._replies if one > self._confirmed}
+            self._replies = {reply_tag for reply_tag in self._replies if reply_tag > self._confirmed}
         self._wake_if_done()
 
     def _on_checked(self, _: object) -> None:
@@ -114,8 +114,8 @@ class ConfirmedChannel:
             self._answered.set()
 
     def _only_replies(self, tag: int, multiple: bool) -> bool:
-        """Returns whether the server has rejected nothing but replies. They are given up: one caller's full queue must not
-        hold back the replies to all others."""
+        """Returns whether the server's nack covers only replies to other programs' queues. Those are dropped with a warning,
+        because one caller's full queue must not hold back the replies to all others."""
         rejected = set(range(self._confirmed + 1, tag + 1)) - self._early if multiple else {tag}
         if rejected <= self._replies:
             _log.warning(
@@ -141,7 +141,8 @@ class ConfirmedChannel:
             except PublishError as error:
                 return {other: error if other == index else not_sent(error) for other in range(len(records))}
         exchanges = self._to_check(records[known:])
-        self._checks_asked += bool(exchanges)
+        if exchanges:
+            self._checks_asked += 1
         self._sent += records[known:]
         self._wanted = self._reported + len(records)
         self._answered.clear()
@@ -180,22 +181,24 @@ class ConfirmedChannel:
         return {}
 
     def awaits(self, records: Sequence[Outgoing]) -> bool:
-        """Returns whether ``publish`` would only wait, since all of ``records`` were sent."""
+        """Returns whether all of ``records`` were sent already, so that ``publish`` would only wait for their confirmation."""
         return not self.refused and len(records) <= len(self._sent) and all(map(is_, self._sent, records))
 
     def close(self) -> None:
         self._connection.close_channel(self._channel)
 
     def _to_check(self, records: Sequence[Outgoing]) -> list[str]:
-        """Seals the topics that are new to this channel. Returns the exchanges that must exist after ``records``."""
+        """Returns the sentinel exchanges that must still exist after ``records`` are sent. Creates those of topics that are new
+        to this channel."""
         topics = {record.topic for record in records}
         for topic in topics - self._sealed.keys():
             self._sealed[topic] = self._seals.make(topic)
         return [exchange for topic in topics for exchange in self._sealed[topic]]
 
     def _check(self, exchanges: Sequence[str]) -> None:
-        """Asks without waiting. The server routes the channel's earlier messages first, and closes it if one is missing.
-        So only the last question needs an answer, which travels with the confirmations."""
+        """Asks the server whether the exchanges exist, without waiting. The server routes the channel's earlier messages first,
+        and closes the channel if an exchange is missing. So only the last request needs an answer, which arrives with the
+        confirmations."""
         try:
             for exchange in exchanges[:-1]:
                 self._channel.exchange_declare(exchange, passive=True)

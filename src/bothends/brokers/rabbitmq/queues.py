@@ -36,13 +36,15 @@ _DENIED, _NOT_FOUND = 403, 404
 
 
 class RabbitQueues:
-    """Implements ``contract.Queues`` for ``queue:NAME``. Each call has a connection of its own."""
+    """Inspects and subscribes to RabbitMQ queues that other programs fill (``queue:NAME``). Implements ``contract.Queues``.
+    Each call has a connection of its own."""
 
     def __init__(self, url: str, nodes: Nodes) -> None:
         self._url, self._nodes = url, nodes
 
     def state(self, group: str, topic: str) -> QueueState | None:
-        """``waiting`` counts only messages that no worker has taken."""
+        """Returns the queue's state, or None if it does not exist. Its ``waiting`` counts only messages that no worker has
+        taken."""
         with closing(_Queues(self._nodes)) as queues:
             return queues.state(Place(group, topic))
 
@@ -94,8 +96,9 @@ def _refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
 
 
 def _is_stream(connection: RabbitConnection, queue: str) -> bool:
-    """Tells by two refusals, since AMQP does not show a queue's type: only a stream takes an offset, and only a stream
-    demands a limit on unacknowledged messages. The first one keeps the second from taking the messages of a queue."""
+    """Returns whether the queue is a stream. AMQP does not show a queue's type, so this tries to consume twice: only a stream
+    accepts an offset, and only a stream requires a prefetch limit. The first test keeps the second from taking an ordinary
+    queue's messages."""
 
     def refusal(ahead: int, **arguments: str) -> str:
         channel = connection.channel()
@@ -112,13 +115,15 @@ def _is_stream(connection: RabbitConnection, queue: str) -> bool:
 
 
 class _Queues:
-    """Implements ``subscription.Readable``. The readers of one subscription share its connection."""
+    """Opens the readers of one subscription to RabbitMQ queues, on a connection that they share. Implements
+    ``QueueReaderFactory``."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
         self._connection: RabbitConnection | None = None
         self._offsets: dict[str, Iterator[int]] = defaultdict(itertools.count)
-        """Numbers go on when a queue is opened again, so that a late acknowledgement cannot settle another message."""
+        """An offset counter for each queue. It continues when the queue is reopened, so that a late acknowledgement cannot
+        settle a different message."""
         self._last: dict[str, _Reader] = {}
 
     def _connected(self) -> RabbitConnection:
@@ -130,14 +135,14 @@ class _Queues:
         name, connection = _name(place.topic), self._connected()
         channel = connection.channel()
         try:
-            found = connection.ask(channel, "queue_declare", name, passive=True)
+            declared = connection.ask(channel, "queue_declare", name, passive=True)
         except ChannelClosedByBroker as error:
             if error.reply_code == _NOT_FOUND:
                 return None
             raise _refusal(place.topic, error) from error
         finally:
             connection.close_channel(channel)
-        return QueueState(name, ordered=False, waiting=int(found.method.message_count))
+        return QueueState(name, ordered=False, waiting=int(declared.method.message_count))
 
     def set_owner(self, place: Place, database: DatabaseId) -> None:
         raise ConfigError(f"{place.topic!r} belongs to the program that fills it")
@@ -151,7 +156,8 @@ class _Queues:
             )
         before = self._last[topic].problem if topic in self._last else None
         reader = self._last[topic] = _Reader(connection, partition, self._offsets[topic], wake)
-        if before is not None and before.reason == "denied":  # an assignment would count as the end of the outage
+        # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
+        if before is not None and before.reason == "denied":
             reader.consume(1)
         return reader
 
@@ -161,8 +167,8 @@ class _Queues:
 
 
 class _Reader(Receiver):
-    """Implements ``contract.Reader``. ``take`` waits for the server at the queue's begin and end,
-    and when it changes the prefetch count. That count follows what the worker wants, since a quorum queue counts deliveries."""
+    """Reads one RabbitMQ queue. Implements ``QueueReader``. ``take`` waits for the server only when reading starts or ends, and
+    when it changes the prefetch count. That count follows what the worker wants, because a quorum queue counts deliveries."""
 
     def __init__(
         self, connection: RabbitConnection, partition: Partition, offsets: Iterator[int], wake: Callable[[], None]
@@ -182,10 +188,11 @@ class _Reader(Receiver):
         self._wake()
 
     def consume(self, prefetch: int) -> None:
-        """Asks the server for messages. Raises PublishError, and keeps it as the ``problem``.
+        """Starts consuming with this prefetch count. Raises PublishError, and also stores it as ``problem``.
 
-        A consumer's count is fixed, so a new one takes its place. The old one ends afterwards, since a queue may be deleted
-        with its last consumer. Its messages stay with the channel."""
+        An AMQP consumer's prefetch count is fixed, so a new consumer replaces the old one. The old one is cancelled afterwards,
+        because a queue may be deleted with its last consumer. Its messages stay with the channel.
+        """
         before, self._consumer, self._prefetch = self._consumer, f"bothends-{uuid.uuid4().hex}", prefetch
         try:
             self._connection.ask(self._channel, "basic_qos", prefetch_count=prefetch)
@@ -239,7 +246,7 @@ class _Reader(Receiver):
         return taken
 
     def _better_prefetch(self, wanted: int) -> int:
-        """Returns 0 if the current count serves."""
+        """Returns the prefetch count to switch to when the worker wants ``wanted`` messages, or 0 to keep the current one."""
         if self._arrived:
             is_late = len(self._arrived) > wanted and time.monotonic() > self._arrived[0][3] + _LATE_S
             return 1 if is_late and self._prefetch > 1 else 0
@@ -249,7 +256,8 @@ class _Reader(Receiver):
         return min(PREFETCH, wanted) if held >= self._prefetch else 0
 
     def stop_taking(self) -> None:
-        """Or the server would answer each of the last acknowledgements with another message."""
+        """Cancels the AMQP consumer. Otherwise the server would answer each of the last acknowledgements with another
+        message."""
         self._stopping = True
         if self._consumer:
             self._connection.soon(lambda: self._channel.basic_cancel(self._consumer) if self._channel.is_open else None)
@@ -259,5 +267,5 @@ class _Reader(Receiver):
             self._acknowledge(tags)
 
     def close(self, timeout_s: float = 0.0) -> None:
-        """The channel is closed after the acknowledgements, and the server returns all other messages to the queue."""
+        """Closes the channel after the pending acknowledgements. The server returns all other messages to the queue."""
         super().close()

@@ -26,10 +26,11 @@ __all__ = ["Arrivals", "Receiver", "StreamReader", "ends_of"]
 AHEAD = 400
 """Messages of one stream that the server may send before they are read. At most this many wait here."""
 _OWED_S = 5.0
-"""Seconds for which a few acknowledgements wait for more. The server's ``consumer_timeout`` would close their channel."""
+"""The longest that a few acknowledgements wait for more, in seconds. Without this limit, the server's ``consumer_timeout``
+would close their channel."""
 _CREDIT_MAX = 65_535
 _SHIFT = 1
-"""The first message of a stream describes it, so offsets begin behind it."""
+"""The difference between a stream's offsets and a partition's. The first message of a stream only describes the stream."""
 
 
 class Arrivals:
@@ -78,8 +79,9 @@ class Arrivals:
 
 
 def ends_of(connection: RabbitConnection, topic: str, numbers: Sequence[int]) -> list[tuple[int, int]]:
-    """Returns (low, high) of these partitions. AMQP has no request for that. So this reads the first message of each stream,
-    and all messages of its last chunk. The server sends a chunk as a whole, and so before its answer to the next request."""
+    """Returns the first offset and the next offset of each of these partitions. AMQP has no request for that, so this reads the
+    first message of each stream and all messages of its last chunk. The server sends a chunk as a whole, so it arrives before
+    the answer to the next request."""
     firsts, lasts, arrivals = dict[int, int](), dict[int, int](), Arrivals()
     channels: list[Channel] = []
 
@@ -98,8 +100,8 @@ def ends_of(connection: RabbitConnection, topic: str, numbers: Sequence[int]) ->
     try:
         begin("first", 1, firsts.setdefault)
         last = begin("last", _CREDIT_MAX, lasts.__setitem__)
-        there = arrivals.until(lambda: 2 * len(numbers) - len(firsts) - len(lasts) if last.is_open else 0, ANSWER_S)
-        if not there:
+        all_arrived = arrivals.until(lambda: 2 * len(numbers) - len(firsts) - len(lasts) if last.is_open else 0, ANSWER_S)
+        if not all_arrived:
             raise unavailable(f"the streams of {topic!r} sent nothing within {ANSWER_S:g} s")
         connection.ask(last, "basic_qos", prefetch_count=_CREDIT_MAX)
     except ChannelClosedByBroker as error:
@@ -138,8 +140,9 @@ class Receiver:
 
     def _acknowledge(self, tags: Sequence[int], *, multiple: bool = False) -> None:
         def send() -> None:
-            for tag in tags if self._channel.is_open else ():
-                self._channel.basic_ack(tag, multiple=multiple)
+            if self._channel.is_open:
+                for tag in tags:
+                    self._channel.basic_ack(tag, multiple=multiple)
 
         self._connection.soon(send)
 
@@ -149,9 +152,10 @@ class Receiver:
 
 
 class StreamReader(Receiver):
-    """Reads one partition from ``offset`` on. Raises PositionLost if the log does not have that offset.
+    """Reads the RabbitMQ stream of one partition from ``offset`` on. Raises PositionLost if the stream does not have that
+    offset.
 
-    Offsets have gaps: the server begins each segment with notes of its own, which take an offset and are never delivered.
+    Offsets have gaps: the server begins each segment with internal entries, which take an offset and are never delivered.
     """
 
     def __init__(self, connection: RabbitConnection, partition: Partition, offset: int, log: str, arrivals: Arrivals) -> None:
@@ -228,4 +232,5 @@ class StreamReader(Receiver):
         if not self._arrivals.until(missing, ANSWER_S) and not self._arrived:
             self.close()
             raise unavailable(f"stream {stream(*self._partition)} sent nothing within {ANSWER_S:g} s")
-        self._arrivals.wake()  # this wait may have used up the news that another stream has ended
+        # This wait may have consumed the wake-up for another stream that has ended, so pass it on.
+        self._arrivals.wake()

@@ -38,7 +38,7 @@ _TOO_LARGE = re.compile(r"message size \d+ is larger than (?:configured )?max si
 
 @dataclass(slots=True)
 class _Session:
-    """A connection, and the objects that can be used only as long as it."""
+    """A RabbitMQ connection, with the caches, readers and publishing channel that are valid only while it is open."""
 
     connection: RabbitConnection
     topics: Topics
@@ -53,8 +53,9 @@ class _Session:
 
 
 class RabbitRecords:
-    """Implements ``log.Records`` and ``Wakes``. Each user (publisher, member, broker) has its own object and connection.
-    While RabbitMQ is short of memory or disk, it stops reading from connections that publish, and consumers must go on."""
+    """Reads and writes topics as RabbitMQ streams. Implements ``RecordLog`` and ``SupportsIdleWait``. Each user (publisher,
+    member, broker) has its own instance and connection: while RabbitMQ is short of memory or disk, it stops reading from
+    connections that publish, and consumers must go on."""
 
     def __init__(self, nodes: Nodes, retention: Retention) -> None:
         self._nodes, self._retention = nodes, retention
@@ -80,9 +81,9 @@ class RabbitRecords:
         self._nodes.connect(timeout_s).close()
 
     def check_publishing(self, timeout_s: float) -> None:
-        """Publishes two messages that no queue takes, on a connection of its own. A server that is short of memory or disk
-        accepts the first message of a connection, and tells only connections that publish. A user that may publish only to
-        its topics learns just that the server answers."""
+        """Checks that the server accepts messages, by publishing two unrouted ones on a separate connection. A server that is
+        short of memory or disk accepts a connection's first message, and notifies only connections that publish. If the user
+        may publish only to its topics, this shows just that the server answers."""
         with closing(self._nodes.connect(timeout_s)) as connection, unless_denied():
             notes = Notes(connection)
             with notes.asking(_PING) as ask:
@@ -106,14 +107,14 @@ class RabbitRecords:
     # The database of each group
 
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
-        name, mine = GROUP + group, msgspec.json.encode(database)
+        name, encoded_owner = GROUP + group, msgspec.json.encode(database)
         if adopt:
             with self._patiently() as connection, Notes(connection).alone(name):
-                Notes(connection).write(name, mine)
+                Notes(connection).write(name, encoded_owner)
             return database
         if (note := Notes(self._session().connection).read(name)) is None:
             with self._patiently() as connection:
-                note = Notes(connection).settle(name, mine)
+                note = Notes(connection).settle(name, encoded_owner)
         return decoded(name, note, DatabaseId)
 
     def disown(self, group: str) -> None:
@@ -124,7 +125,8 @@ class RabbitRecords:
     def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
         failures = self._append(records, timeout_s)
         if any(failure.reason == "unknown_topic" for failure in failures.values()):
-            # A broken seal looks like a missing topic. This finds out which it is, and sends all records again if it can.
+            # A deleted sentinel exchange looks like a missing topic. The second try finds out which it is, and sends all
+            # records again if the topic exists.
             return self._append(records, timeout_s)
         return failures
 
@@ -157,8 +159,8 @@ class RabbitRecords:
             return refused_topics(records, [culprit], refusal)
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
-        found = self.topic(topic)
-        return ends_of(self._session().connection, topic, range(found.partitions if found else 0))
+        metadata = self.topic(topic)
+        return ends_of(self._session().connection, topic, range(metadata.partitions if metadata else 0))
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
         session = self._session()

@@ -1,11 +1,12 @@
-"""Notices that another program has deleted a topic's exchange, even if it has declared it again at once.
+"""Detects that another program has deleted a topic's exchange, even if it has declared it again at once.
 
 The new exchange has no binding to the streams, and if any other queue is bound to it, the server confirms all messages. AMQP
-cannot ask for a binding. But the server deletes an auto-delete exchange with the last binding that leads away from it. So each
-publisher binds such an exchange, its seal, to the topic's: as long as the seal exists, the topic's exchange was not deleted.
+cannot query a binding. But the server deletes an auto-delete exchange together with its last outgoing binding. So each
+publisher binds such a sentinel exchange, called a seal, to the topic's exchange. As long as the seal exists, the topic's
+exchange was not deleted.
 
-Nothing shows that a binding which leads away from the topic's exchange was removed. So a second way leads to the streams,
-through the spare exchange. That is a seal too: it goes with the exchange for the partitions. A stream that both ways reach gets
+The removal of an outgoing binding of the topic's exchange cannot be detected. So a second route leads to the streams, through
+the spare exchange. That is a seal too: it is deleted with the exchange for the partitions. A stream that both routes reach gets
 the message once.
 """
 
@@ -26,28 +27,33 @@ _PUBLISHERS_MAX = 1_000
 
 
 def seal_of(queue: str) -> str:
-    """Returns the name of a stream's seal. All publishers share it, since only the topic's creation makes it."""
+    """Returns the name of the sentinel exchange that disappears when this stream is deleted. All publishers share it, because
+    it is declared only when the topic is created."""
     return f"{queue}.seal"
 
 
 class Seals:
-    """Makes the seals of one connection. No other publisher may make the same seal again, so an exclusive queue of its name
-    reserves it until the connection ends. Then the next publisher takes it over, so that seals do not pile up.
-    ``bind`` binds a topic's exchange to its streams, and returns further seals to check."""
+    """Creates one connection's sentinel exchanges (seals), which the server deletes together with a topic's exchange.
+
+    No other publisher may declare the same seal again, so an exclusive queue of that name reserves it until the connection
+    ends. The next publisher then reuses it, so that seals do not pile up. ``bind`` binds a topic's exchange to its streams, and
+    returns further seals to check.
+    """
 
     def __init__(self, connection: RabbitConnection, bind: Callable[[Callable[..., Any], str], list[str]]) -> None:
         self._connection, self._bind = connection, bind
         self._names: dict[str, str] = {}
 
     def make(self, topic: str) -> tuple[str, ...]:
-        """Seals the topic's exchange, and then binds it to the streams. Returns the exchanges that exist as long as messages
-        reach them. Raises ChannelClosedByBroker if the server refuses."""
+        """Binds a sentinel exchange to the topic's exchange, and then binds that to the streams. Returns the sentinels, which
+        exist as long as messages reach the streams. Raises ChannelClosedByBroker if the server refuses."""
         if topic not in self._names:
             self._names[topic] = self._reserve(topic)
         seal, spare, channel = self._names[topic], f"{topic}.seal.spare", self._connection.channel()
         ask = partial(self._connection.ask, channel)
         try:
-            ask("exchange_declare", topic, passive=True)  # a seal that was never bound would stay
+            # Check first that the topic's exchange exists. A seal that was never bound would never be deleted.
+            ask("exchange_declare", topic, passive=True)
             ask("exchange_declare", seal, "fanout", durable=True, auto_delete=True, internal=True)
             ask("exchange_bind", topic, seal, "")
             of_streams = self._bind(ask, topic)  # before the spare exists, since other publishers rely on it too

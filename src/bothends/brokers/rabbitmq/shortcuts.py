@@ -13,7 +13,8 @@ from bothends.brokers.rabbitmq.nesting import LenientConnection
 __all__ = ["Shortcut", "ShortcutConnection"]
 
 Shortcut = Callable[[int, bytes, bytes], bool]
-"""Is given a delivery's tag, its encoded properties and its body. Returns False to leave that delivery to pika."""
+"""A callback that gets a delivery's tag, its encoded properties and its body. It returns False to leave that delivery to
+pika."""
 
 _METHOD = struct.Struct(">BHIIB")
 """Begins a method frame: type, channel, size, class with method, and in a delivery the length of the consumer's tag."""
@@ -25,14 +26,16 @@ _DELIVER, _END, _HEAD = 0x003C003C, 0xCE, 7
 
 
 class ShortcutConnection(LenientConnection):
-    """Relies on pika keeping the begin of an incomplete frame in its buffer, and nothing else."""
+    """A pika connection that passes complete deliveries straight to a callback, without pika's slower frame decoding. It relies
+    on pika's buffer holding only the start of an incomplete frame."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self._shortcuts: dict[int, tuple[Channel, Shortcut]] = {}
         super().__init__(*arguments, **options)
 
     def add_shortcut(self, channel: Channel, take: Shortcut) -> None:
-        """Offers ``take`` the deliveries of a channel with one consumer, as long as it is open."""
+        """Offers each delivery of the channel to ``take`` before pika decodes it, until the channel closes. The channel must
+        have only one consumer."""
         self._shortcuts[channel.channel_number] = channel, take
         channel.add_on_close_callback(self._remove_shortcut)
 
@@ -49,7 +52,7 @@ class ShortcutConnection(LenientConnection):
         at, begun = 0, self._frame_buffer
         while at < len(data_in) and self._frame_buffer is begun:  # pika replaces its buffer when the connection ends
             if not begun and (end := self._deliver(data_in, at)) > at:
-                self.bytes_received += end - at  # by which pika knows that the server lives
+                self.bytes_received += end - at  # pika's heartbeat check counts these bytes
             else:
                 head = bytes(begun[:_HEAD]) + data_in[at : at + _HEAD]
                 missing = _HEAD + int.from_bytes(head[3:_HEAD]) + 1 - len(begun)
@@ -58,17 +61,18 @@ class ShortcutConnection(LenientConnection):
             at = end
 
     def _deliver(self, data: bytes, at: int) -> int:
-        """Hands over the deliveries from ``at`` on that are complete and have one body frame. Returns where they end."""
+        """Passes the complete deliveries with one body frame, from index ``at`` on, to their channels' callbacks. Returns the
+        index after the last one that was taken."""
         size = len(data)
         while at + _METHOD.size <= size:
-            kind, number, length, method, name_length = _METHOD.unpack_from(data, at)
+            frame_type, number, length, method, name_length = _METHOD.unpack_from(data, at)
             header_at = at + _HEAD + length
-            if kind != 1 or method != _DELIVER or number not in self._shortcuts or header_at + _HEADER.size > size:
+            if frame_type != 1 or method != _DELIVER or number not in self._shortcuts or header_at + _HEADER.size > size:
                 break
-            first_end, kind, header_of, length, body_size = _HEADER.unpack_from(data, header_at)
+            first_end, frame_type, header_of, length, body_size = _HEADER.unpack_from(data, header_at)
             body_at = header_at + 1 + _HEAD + length
             end = body_at + _BODY.size + body_size
-            if (first_end, kind, header_of) != (_END, 2, number) or end >= size:
+            if (first_end, frame_type, header_of) != (_END, 2, number) or end >= size:
                 break
             if _BODY.unpack_from(data, body_at) != (_END, 3, number, body_size) or data[end] != _END:
                 break

@@ -2,12 +2,12 @@
 
 ``shop.events`` is a topic exchange, to which any program can bind queues. Behind it, ``shop.events.partitions`` routes by the
 partition's number to the streams ``shop.events-0``, ``shop.events-1`` ..., which bothends consumers read.
-``shop.events.others`` sends messages without a number to the first stream. The note ``shop.events.about`` has the topic's id
-and its number of partitions.
+``shop.events.others`` sends messages without a number to the first stream. The metadata note ``shop.events.about`` has the
+topic's id and its number of partitions.
 
-Each stream begins with a message that describes it. So a stream is never empty, and its end can always be found. Each
-stream has a seal (see ``seals.py``), so that one which another program has declared anew counts as missing. The note has one
-if all streams were given theirs, which earlier releases did not do.
+Each stream begins with a message that describes it. So a stream is never empty, and its end can always be found. Each stream
+has a sentinel exchange, its seal (see ``seals.py``), so that a stream that another program has declared again counts as
+missing. The note has a seal only if all streams were given theirs, which earlier releases did not do.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ _DENIED, _NOT_FOUND, _LOCKED, _OTHERWISE = 403, 404, 405, 406
 _BEING_WRITTEN_S = 1.0
 """Seconds that a reader waits for a note's message. Then it acts as if there were no note, and looks again later."""
 _WRITTEN_S = 5.0
-"""Seconds that a writer waits for it, when the note cannot be empty. Then the server counts as away."""
+"""Seconds that a writer waits to read back a note that cannot be empty. After that the server counts as unreachable."""
 _LOOK_AGAIN_S = 0.05
 _NO_REPLICA = "replica on the local node"
-"""In answers of a node that has just started, or that joined the cluster after the stream was made."""
+"""Text in the errors of a node that has just started, or that joined the cluster after the stream was created."""
 _STARTING = "is down"
-"""In answers of a node that has just started, and has not found its queues and streams yet."""
+"""Text in the errors of a node that has just started, and has not found its queues and streams yet."""
 _CHECK_S = 10.0
 """Seconds after which a connection looks again whether a topic still has all its exchanges and streams."""
 
@@ -87,7 +87,7 @@ def unless_denied() -> Iterator[None]:
 
 
 def decoded(name: str, note: bytes, kind: type[T]) -> T:
-    """Returns the content of the note ``name``. Raises ConfigError if another program has written it."""
+    """Decodes the JSON metadata note ``name`` into the type ``kind``. Raises ConfigError if another program has written it."""
     try:
         return msgspec.json.decode(note, type=kind)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -98,16 +98,17 @@ def decoded(name: str, note: bytes, kind: type[T]) -> T:
 
 
 class Notes:
-    """Keeps short notes at the server. A note is the first message of a stream, which stays there when it is read."""
+    """Stores short metadata notes in RabbitMQ. Each note is the first message of its own stream, where it stays when it is
+    read."""
 
     def __init__(self, connection: RabbitConnection) -> None:
         self._connection = connection
 
     def read(self, name: str, gone: Callable[[], object] | None = None, *, written: bool = False) -> bytes | None:
-        """Returns the note, or None if there is none or it is empty. ``gone`` is called in the loop's thread when the note is
-        removed later, or can be watched no longer. A late message looks like none, so a caller that has ``written`` the
-        note waits longer."""
-        connection, found, told = self._connection, list[bytes](), threading.Event()
+        """Returns the metadata note ``name``, or None if its stream is missing or empty. ``gone`` is called in the event loop's
+        thread when the note is later removed, or can no longer be watched. A late message looks like an empty stream, so a
+        caller that has just ``written`` the note waits longer."""
+        connection, bodies, arrived = self._connection, list[bytes](), threading.Event()
 
         def ended(*_: object) -> None:
             if gone is not None:
@@ -116,10 +117,10 @@ class Notes:
         channel = connection.channel(closed=ended)
 
         def take(_: object, method: Any, __: object, body: bytes) -> None:
-            found.append(body)
+            bodies.append(body)
             if gone is not None and channel.is_open:  # else the server closes the channel after its consumer_timeout
                 channel.basic_ack(method.delivery_tag)
-            told.set()
+            arrived.set()
 
         def cancelled(_: object) -> None:
             ended()
@@ -135,12 +136,13 @@ class Notes:
             if isinstance(refusal, PublishError) and refusal.reason == "unknown_topic":
                 return None
             raise refusal from error
-        if not told.wait(_WRITTEN_S if written else time_left(_BEING_WRITTEN_S)) or gone is None:
+        if not arrived.wait(_WRITTEN_S if written else time_left(_BEING_WRITTEN_S)) or gone is None:
             connection.close_channel(channel)
-        return found[0] if found else None
+        return bodies[0] if bodies else None
 
     def exists(self, name: str, method: str = "queue_declare") -> bool:
-        """Returns whether the note was begun, even if it is empty. With ``exchange_declare``: whether the exchange exists."""
+        """Returns whether the stream or queue ``name`` exists, even if it is empty. With the method ``exchange_declare``,
+        checks for an exchange instead."""
         try:
             with self.asking(name) as ask:
                 ask(method, name, passive=True)
@@ -151,20 +153,20 @@ class Notes:
         return True
 
     def write(self, name: str, body: bytes) -> None:
-        """Replaces the note. Call it inside ``alone``."""
+        """Replaces the metadata note ``name`` with ``body``. The caller must hold the lock of ``alone``."""
         with self.asking(name) as ask:
             ask("queue_delete", name)
             ask("queue_declare", name, durable=True, arguments={"x-queue-type": "stream"})
         self.publish(name, body)
 
     def settle(self, name: str, body: bytes) -> bytes:
-        """Writes the note unless it exists, and returns what it says. Callers at the same moment get the same answer."""
+        """Writes the metadata note unless it exists, and returns its stored content. Concurrent callers get the same answer."""
         with self.alone(name):
             return self.read(name) or self.fill(name, body)
 
     def fill(self, name: str, body: bytes) -> bytes:
-        """Appends to a note that seems missing or empty, and returns its first message. So one that was only late stays in
-        force. Call it inside ``alone``."""
+        """Appends ``body`` to a note's stream that seems missing or empty, and returns the stream's first message. An existing
+        note that was only slow to arrive thus stays valid. The caller must hold the lock of ``alone``."""
         if not self.exists(name):
             self.write(name, body)
             return body
@@ -178,8 +180,8 @@ class Notes:
             ask("queue_delete", name)
 
     def publish(self, queue: str, body: bytes) -> None:
-        """Sends a message to a queue through an exchange of its own, since the right to write to the default exchange
-        opens every queue of the vhost. Call it inside ``alone``."""
+        """Sends a message to a queue through a temporary exchange, because the permission to write to the default exchange
+        would open every queue of the vhost. The caller must hold the lock of ``alone``."""
         exchange = f"{queue}.new"
         with self.asking(queue) as ask:
             ask("exchange_declare", exchange, "fanout", durable=True, auto_delete=True)
@@ -230,8 +232,8 @@ class Notes:
 
     @contextmanager
     def alone(self, name: str) -> Iterator[None]:
-        """Makes sure that one process at a time works on ``name``. The lock is a queue that belongs to this connection and
-        ends with it."""
+        """Holds a lock on ``name`` across processes while the block runs. The lock is an exclusive queue, so it ends with this
+        connection."""
         deadline = time.monotonic() + 2 * self._connection.answer_s
         lock = f"{name}.lock"
         while True:
@@ -272,21 +274,24 @@ def _bind(ask: Callable[..., Any], name: str, partitions: int) -> None:
 
 
 class Topics:
-    """Finds topics and remembers them for one connection. A deleted topic is forgotten at once, since the server tells the
-    readers of its note. One that has lost a stream or an exchange is forgotten within ``_CHECK_S``."""
+    """Creates, deletes and looks up RabbitMQ topics, and caches them for one connection. A deleted topic leaves the cache at
+    once, because the server notifies the readers of its metadata note. A topic that has lost a stream or an exchange leaves it
+    within ``_CHECK_S``."""
 
     def __init__(self, connection: RabbitConnection, retention: Retention) -> None:
         self._connection, self._notes, self._retention = connection, Notes(connection), retention
         self._known: dict[str, Topic] = {}
         self._check_at: dict[str, float] = {}
         self._sealed: dict[str, bool] = {}
-        """By a topic's id. It is asked once, since the server logs each request for a missing exchange."""
+        """For each topic id, whether its streams have seals. This is asked once, because the server logs each request for a
+        missing exchange."""
 
     def find(self, name: str) -> Topic | None:
-        """Returns the topic. An incomplete one counts as missing: if another program has bound a queue, the server
-        confirms messages that reach none of the topic's streams.
+        """Returns the topic's metadata, or None if it is missing. An incomplete topic counts as missing: if another program has
+        bound a queue, the server would confirm messages that reach none of the topic's streams.
 
-        A poll only asks whether a known topic still exists. The ``Lookout`` checks its parts, once for all members."""
+        A poll only checks that a known topic still exists. ``TopicMetadataWatcher`` checks its parts, once for all members.
+        """
         topic = self._known.get(name)
         if topic is None or time.monotonic() >= self._check_at.get(name, 0.0):
             if topic is not None and is_polling() and self._notes.exists(f"{name}.about"):
@@ -308,14 +313,14 @@ class Topics:
         self._check_at.pop(name, None)
 
     def bind(self, ask: Callable[..., Any], name: str) -> list[str]:
-        """Binds a known topic's streams again. Returns the seal of the first one, if it has one. That stream gets what the
-        others cannot take."""
+        """Binds a known topic's streams again. Returns the sentinel exchange of the first stream, if it has one. That stream
+        gets the messages that the others cannot take."""
         topic = self._known.get(name)
         _bind(ask, name, topic.partitions if topic else 1)
         return [seal_of(stream(name, 0))] if topic is not None and self._sealed.get(topic.id) else []
 
     def _unsealed(self, name: str, topic: Topic) -> set[str]:
-        """Returns the streams that have lost their seal."""
+        """Returns the topic's streams whose sentinel exchange is gone, which means that they were deleted."""
         if topic.id not in self._sealed:
             self._sealed[topic.id] = self._notes.exists(seal_of(f"{name}.about"), "exchange_declare")
         streams = [stream(name, number) for number in range(topic.partitions if self._sealed[topic.id] else 0)]
@@ -333,8 +338,9 @@ class Topics:
         return None if note is None else decoded(f"{name}.about", note, Topic)
 
     def _read_or_repair(self, name: str, expected: int) -> Topic | None:
-        """Returns the topic, and gives it a new id if its note is empty. A note is begun only when all streams exist, so
-        they may have events, and must stay. Call it inside ``alone``."""
+        """Reads the topic's metadata. If its note exists but is empty, writes it again with a new id. The note's stream is
+        created only after all the others, so they may have events and must be kept. The caller must hold the lock of
+        ``alone``."""
         about = f"{name}.about"
         if (note := self._notes.read(about)) is not None:
             return decoded(about, note, Topic)
@@ -342,9 +348,9 @@ class Topics:
             return None
         count = self._count(name, expected)
         missing = self._missing(name, count)
-        if not (found := [number for number in range(count) if stream(name, number) not in missing]):
+        if not (existing := [number for number in range(count) if stream(name, number) not in missing]):
             return None
-        return decoded(about, self._notes.fill(about, msgspec.json.encode(Topic(uuid.uuid4().hex, found[-1] + 1))), Topic)
+        return decoded(about, self._notes.fill(about, msgspec.json.encode(Topic(uuid.uuid4().hex, existing[-1] + 1))), Topic)
 
     def _watch(self, name: str) -> Topic | None:
         gone: list[str] = []
@@ -387,8 +393,8 @@ class Topics:
         return missing
 
     def create(self, name: str, partitions: int) -> bool:
-        """Creates the topic, or what was deleted of it by hand. If that was a stream, the topic gets a new id: then consumers
-        read it from its start, and report the loss."""
+        """Creates the topic, or those parts of it that were deleted by hand. Returns False if it was complete. If a stream was
+        missing, the topic gets a new id, so that consumers read it from its start and report the loss."""
         with self._notes.alone(name):
             topic = self._read_or_repair(name, partitions)
             partitions = topic.partitions if topic else partitions
@@ -443,8 +449,9 @@ class Topics:
         self.forget(name)
 
     def _remove_streams(self, name: str) -> None:
-        """Removes the note first, then the streams from the last one on, then the exchanges behind the first. If that is
-        interrupted, the next call goes on: while the exchange for the partitions exists, queues of these names are ours."""
+        """Deletes the topic's metadata note, then its streams from the last to the first, then its internal exchanges. If that
+        is interrupted, the next call continues: while the exchange for the partitions exists, queues with these names belong to
+        bothends."""
         topic = self._read(name)
         if topic is None and f"{name}.partitions" in self._missing(name, 0):
             return
@@ -458,7 +465,8 @@ class Topics:
                 ask("exchange_delete", f"{name}.{exchange}")
 
     def _count(self, name: str, first: int = 0) -> int:
-        """Returns the number of the first stream from ``first`` on that does not exist, whatever the note says."""
+        """Counts the topic's streams without reading its metadata: returns the first partition number from ``first`` on that
+        has no stream."""
         number, channel = first, self._connection.channel()
         try:
             while True:

@@ -24,7 +24,7 @@ _SHORT_MAX = 255
 """The length of a short string is one byte."""
 _LENGTHS = [length.to_bytes(4) for length in range(_SHORT_MAX + 1)]
 _NAMES_MAX = 100
-"""So many short headers always fit into a frame."""
+"""The most headers on the fast path. This many short headers always fit into a frame."""
 _LAYOUTS_MAX = 1_024
 _PUBLISH = struct.Struct(">BHIHHH")
 """Begins a method frame: type, channel, size, class, method, and a field without use."""
@@ -49,18 +49,18 @@ def _is_plain(name: str) -> bool:
 
 _OWN = struct.Struct(">20si17sq")
 _PARTITION_IS, _STAMP_IS, _KEY_IS = (
-    _short(name.encode()) + kind for name, kind in ((PARTITION, b"I"), (STAMP, b"l"), (KEY, b"S"))
+    _short(name.encode()) + type_tag for name, type_tag in ((PARTITION, b"I"), (STAMP, b"l"), (KEY, b"S"))
 )
 
 
 class Publication(NamedTuple):
     frames: bytes
     is_reply: bool
-    """Whether it goes straight to another program's queue."""
+    """Whether the message goes straight to another program's queue."""
 
 
 class _Layout(NamedTuple):
-    """What all messages with the same header names share."""
+    """The encoded parts that all AMQP messages with the same header names share."""
 
     fields: list[bytes]
     """Each header's name and type."""
@@ -83,7 +83,8 @@ def _layout(names: tuple[str, ...]) -> _Layout | None:
 
 
 def _encoded(record: Outgoing, partition: int) -> tuple[bytes, bytes] | None:
-    """Returns the routing key with its length, and the properties. None: the record is unusual."""
+    """Encodes a typical record without pika. Returns the length-prefixed routing key and the AMQP properties, or None if the
+    record needs the general encoder."""
     topic, key, body, headers = record
     if body is None or topic == TO_QUEUES or not 0 < len(headers) <= _NAMES_MAX:
         return None
@@ -97,10 +98,10 @@ def _encoded(record: Outgoing, partition: int) -> tuple[bytes, bytes] | None:
             return None
         table += _KEY_IS + _LENGTHS[len(key)] + key
     table += b"".join([field + _LENGTHS[len(value)] + value for field, value in zip(layout.fields, values, strict=True)])
-    id, kind, source, content_type, correlation = [
+    id, event_type, source, content_type, correlation = [
         b"" if at is None else b"%c%b" % (len(values[at]), values[at]) for at in layout.attributes
     ]
-    return kind or b"\0", b"".join(
+    return event_type or b"\0", b"".join(
         (
             layout.flags,
             content_type,
@@ -110,20 +111,21 @@ def _encoded(record: Outgoing, partition: int) -> tuple[bytes, bytes] | None:
             correlation,
             id,
             (now_ms // 1000).to_bytes(8),
-            kind,
+            event_type,
             source,
         )
     )
 
 
 def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) -> Publication:
-    """Returns the frames that publish ``message_of(record, partition)``, and raises what that raises."""
+    """Encodes a record as the AMQP frames that publish it. The message and the errors are those of ``message_of``. Also raises
+    PublishError if the properties do not fit into one frame."""
     exchange, body, mandatory = record.topic, record.value or b"", True
     if (encoded := _encoded(record, partition)) is None:
-        exchange, key, body, given = message_of(record, partition)
+        exchange, key, body, basic_properties = message_of(record, partition)
         address = key if isinstance(key, bytes) else key.encode()
         mandatory = bool(exchange) or not address.startswith(_DIRECT)
-        encoded = _short(address), b"".join(given.encode())
+        encoded = _short(address), b"".join(basic_properties.encode())
     route, properties = _short(exchange.encode()) + encoded[0], encoded[1]
     if len(properties) > frame_max - _AROUND_PROPERTIES:  # the server would close the connection
         raise PublishError(
@@ -150,7 +152,9 @@ def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) ->
 
 _SIZE = struct.Struct(">I").unpack_from
 _NUMBERS = {
-    _short(name.encode()) + kind: (name, size) for name in (PARTITION, STAMP, OFFSET) for kind, size in ((b"I", 4), (b"l", 8))
+    _short(name.encode()) + type_tag: (name, size)
+    for name in (PARTITION, STAMP, OFFSET)
+    for type_tag, size in ((b"I", 4), (b"l", 8))
 }
 
 
@@ -162,7 +166,8 @@ def _text_name(field: bytes) -> str | None:
 
 
 def usual_fields(properties: bytes) -> tuple[int, bytes | None, Headers, int] | None:
-    """Returns the offset in its stream, key, headers and time of a message with these properties. None: it is unusual."""
+    """Parses the encoded AMQP properties of a typical bothends message without pika. Returns its stream offset, key, headers
+    and time, or None if the message needs the general decoder."""
     flags, at = properties[0] << 8 | properties[1], 2
     if flags & (BasicProperties.FLAG_HEADERS | BasicProperties.FLAG_CONTENT_ENCODING | 1) != BasicProperties.FLAG_HEADERS:
         return None

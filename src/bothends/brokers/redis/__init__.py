@@ -24,7 +24,8 @@ from bothends.errors import ConfigError
 __all__ = ["RedisBroker", "RedisRecords"]
 
 _FORM_OF_ANSWERS = {"protocol", "decode_responses", "legacy_responses"}
-"""Options of redis-py that a URL may have for the application's own client. Ours reads raw answers of protocol 2."""
+"""Options of redis-py that a URL may have for the application's own client. They are ignored, because bothends reads raw
+answers of protocol 2."""
 
 
 class RedisBroker(RecordsBroker):
@@ -33,13 +34,13 @@ class RedisBroker(RecordsBroker):
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
         address, _, query = url.partition("?")
-        given = {name: value for name, value in (dict(parse_qsl(query)) | options).items() if name not in _FORM_OF_ANSWERS}
-        self._keep_s, persistence = keep_s_of(given, url), given.pop("persistence", "checked")
+        settings = {name: value for name, value in (dict(parse_qsl(query)) | options).items() if name not in _FORM_OF_ANSWERS}
+        self._keep_s, persistence = keep_s_of(settings, url), settings.pop("persistence", "checked")
         if persistence not in ("checked", "unchecked"):
             raise ConfigError(f"{mask(url)}: persistence is checked or unchecked")
         self._persistent = persistence == "checked"
         self._written: set[str] = set()
-        self._address = f"{address}?{urlencode(given)}" if given else address
+        self._address = f"{address}?{urlencode(settings)}" if settings else address
         try:
             connect(self._address).connection_pool.make_connection()  # its error names an unknown option
         except (ValueError, TypeError) as error:

@@ -18,18 +18,19 @@ _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 class Blocking:
-    """Gives up the connection when it is woken, and the next command opens another. CLIENT UNBLOCK would need a second
-    connection, and an administrator's right."""
+    """Runs a blocking Redis command that another thread can interrupt. An interruption drops the connection, and the next
+    command opens another. CLIENT UNBLOCK would need a second connection and an administrator's permission."""
 
     def __init__(self, pool: Any) -> None:
         self._pool = pool
         self.woken = threading.Event()
         self._lock = threading.Lock()
         self._socket: socket.socket | None = None
-        """The one that waits. Nobody closes it while it stands here."""
+        """The socket that is waiting for an answer. It is never closed while it is stored here."""
 
     def ask(self, blocks_s: float, *command: Any) -> Any:
-        """Returns the answer, or None if ``woken`` is set. Raises the errors of redis-py."""
+        """Sends a command that blocks for up to ``blocks_s``, and returns its answer, or None if ``wake`` interrupts it. Raises
+        the errors of redis-py."""
         connection = self._pool.get_connection()
         try:
             connection.send_command(*command)
@@ -43,12 +44,12 @@ class Blocking:
         finally:
             self._pool.release(connection)
 
-    def _is_answered(self, own: socket.socket, timeout_s: float) -> bool:
+    def _is_answered(self, sock: socket.socket, timeout_s: float) -> bool:
         with self._lock:
-            self._socket = own
+            self._socket = sock
         try:
             with _Selector() as selector:
-                selector.register(own, selectors.EVENT_READ)
+                selector.register(sock, selectors.EVENT_READ)
                 if not (self.woken.is_set() or selector.select(timeout_s)):
                     raise redis.TimeoutError("no answer in time")
         finally:
@@ -61,4 +62,5 @@ class Blocking:
             self.woken.set()
             if self._socket is not None:
                 with suppress(OSError):  # it has ended already
-                    socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # not that of TLS, which is for one thread
+                    # Shut down the plain socket. The TLS socket's own method is not safe to call from another thread.
+                    socket.socket.shutdown(self._socket, socket.SHUT_RDWR)

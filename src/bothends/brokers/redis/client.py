@@ -19,7 +19,7 @@ from bothends.errors import Blame, PublishError
 __all__ = ["ANSWER_S", "connect", "errors", "fields_of"]
 
 ANSWER_S = 2.0
-"""A server that does not answer within this time counts as away. Shorter than any lease."""
+"""Seconds after which a server that has not answered counts as unreachable. This is shorter than any lease."""
 _KEYS = "~bothends:* and ~TOPIC:* for each topic"
 
 
@@ -39,11 +39,11 @@ def errors(url: str) -> Iterator[None]:
             f"{mask(url)}: denied ({error}); correct the user and the password in the URL", blame=Blame.BROKER, reason="denied"
         ) from error
     except redis.RedisError as error:
-        said = str(error).rpartition("caused error: ")[2]  # the text before it quotes the record
-        if isinstance(error, NoPermissionError) or "NOPERM" in said:
-            command = re.search(r"'([^']+)' command", said)
+        detail = str(error).rpartition("caused error: ")[2]  # the text before it quotes the record
+        if isinstance(error, NoPermissionError) or "NOPERM" in detail:
+            command = re.search(r"'([^']+)' command", detail)
             raise PublishError(
-                f"{mask(url)}: denied ({said}); grant it with ACL SETUSER: " + (f"+{command[1]}" if command else _KEYS),
+                f"{mask(url)}: denied ({detail}); grant it with ACL SETUSER: " + (f"+{command[1]}" if command else _KEYS),
                 blame=Blame.BROKER,
                 reason="denied",
             ) from error
@@ -51,12 +51,12 @@ def errors(url: str) -> Iterator[None]:
 
 
 def fields_of(answer: list[Any]) -> dict[bytes, Any]:
-    """Reads an answer in which names and values alternate."""
+    """Turns a Redis answer in which names and values alternate into a dict."""
     return dict(zip(answer[::2], answer[1::2], strict=True))
 
 
 class _InTime:
-    """Extends a connection of redis-py: connecting and each answer take at most ``time_left``."""
+    """A mixin for redis-py connections that limits connecting and each answer to the timeout from ``time_left``."""
 
     _sock: Any
     socket_timeout: Any

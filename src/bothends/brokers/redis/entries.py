@@ -39,7 +39,8 @@ def id_of(offset: int) -> str:
 
 
 def offset_of(id: bytes) -> int:
-    """Returns the offset of an id, or the nearest one below it if a part of the id is too large."""
+    """Converts a Redis stream entry id into an offset. If a part of the id is too large, returns the nearest offset below
+    it."""
     first, second = map(int, id.split(b"-"))
     if not first:
         return min(second, FOREIGN) - 1
@@ -63,7 +64,7 @@ def entry_of(record: Outgoing, at: bytes) -> list[bytes]:
 
 
 def record_of(partition: Partition, log: str, id: bytes, fields: list[bytes]) -> Record:
-    """Returns the record of any entry. Its time is -1 if the entry tells none."""
+    """Converts a stream entry, written by any program, into a record. The record's time is -1 if the entry has none."""
     origin = RecordPosition(*partition, offset_of(id))
     pairs = list(zip(fields[::2], fields[1::2], strict=True))
     if fields[0:5:2] in _FIRST_FIELDS and (at_ms := _time_of(fields[5])) >= 0:
@@ -83,8 +84,8 @@ def record_of(partition: Partition, log: str, id: bytes, fields: list[bytes]) ->
 
 
 def own_records(partition: Partition, log: str, entries: Sequence[tuple[bytes, list[bytes]]]) -> list[Record]:
-    """Returns what ``record_of`` would, for the entries before the first one that bothends has not written. Neighbours mostly
-    have the same header names and the same time, which are decoded once."""
+    """A fast path for ``record_of``: converts the stream entries up to the first one that bothends has not written.
+    Neighbouring entries mostly share their header names and time, which are decoded once."""
     if not entries or offset_of(entries[-1][0]) >= FOREIGN - 1:
         return []
     records: list[Record] = []
@@ -114,7 +115,8 @@ def own_records(partition: Partition, log: str, entries: Sequence[tuple[bytes, l
 
 
 def added_ms(record: Record) -> int:
-    """Returns when the record was added, or -1. A time in its id counts more than one that its writer has put into it."""
+    """Returns when the record was added, in milliseconds, or -1. A time in the entry's id takes precedence over one in its
+    fields."""
     in_id = record.origin.offset >> _TIMED_BITS
     return in_id if in_id in _TIMES_MS else record.timestamp_ms
 

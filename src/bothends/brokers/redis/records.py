@@ -44,13 +44,13 @@ _EXPIRE_EVERY_S = 60.0
 _LOOK_ALL_S = 1.0
 """Seconds between two reads of partitions that seem to have no new records."""
 _BLOCK_S = 1.0
-"""Shorter than the time for an answer."""
+"""The longest that ``wait`` blocks at the server, in seconds. It is shorter than the timeout for an answer."""
 
 
 class RedisRecords:
-    """Implements ``log.Records``, ``LooksUpMany`` and ``Wakes``, for one thread at a time. ``written`` has the topics that were
-    appended to, and is shared by all objects of one broker. With ``writes``, ``ping`` also asks whether the server takes
-    events."""
+    """Reads and writes topics as Redis streams, for one thread at a time. Implements ``RecordLog``, ``SupportsBulkLookup`` and
+    ``SupportsIdleWait``. ``written`` has the topics that were appended to, and is shared by all instances of one broker. With
+    ``writes``, ``ping`` also checks that the server accepts events."""
 
     def __init__(self, url: str, keep_s: float | None, *, persistent: bool, writes: bool, written: set[str]) -> None:
         self._url, self._keep_s, self._persistent = url, keep_s, persistent
@@ -82,7 +82,7 @@ class RedisRecords:
             return self._client.execute_command(*command)
 
     def _check(self) -> None:
-        """Refuses, before its first use, a server that can lose events."""
+        """Raises ConfigError if the server's settings can lose events. After the check has passed once, it is skipped."""
         if self._checked:
             return
         for risk in errors_of(info_of(self._client), self._persistent):
@@ -90,17 +90,19 @@ class RedisRecords:
         self._checked = True
 
     def _try_transaction(self) -> None:
-        """Raises if this user may begin none. The server would carry out its commands one by one, and then report a failure."""
+        """Raises if this user may not use MULTI and EXEC. Without this check, the server would run a transaction's commands one
+        by one, and then report a failure."""
         with self._client.pipeline(transaction=False) as pipe:
             pipe.execute_command("MULTI").execute_command("EXEC").execute()
 
     def identity(self) -> str:
-        if not (found := self._ask("GET", _ID)):
+        if not (stored := self._ask("GET", _ID)):
             self._ask("SET", _ID, uuid.uuid4().hex, "NX")
-        return identity_in(found or self._ask("GET", _ID))
+        return identity_in(stored or self._ask("GET", _ID))
 
     def ping(self, timeout_s: float) -> None:
-        """Writes a value for a relay, since a server without memory and a replica both answer reads but take no events."""
+        """Checks that the server answers. For a relay it writes a value, because a replica or a server that is out of memory
+        answers reads but accepts no events."""
         with errors(self._url), connect(self._url, timeout_s) as client:
             if not self._writes:
                 client.execute_command("GET", _PROBE)
@@ -108,14 +110,14 @@ class RedisRecords:
             try:
                 client.execute_command("SET", _PROBE, "")
             except redis.OutOfMemoryError:
-                self._make_room()
+                self._free_memory()
                 client.execute_command("SET", _PROBE, "")
 
-    def _make_room(self) -> None:
+    def _free_memory(self) -> None:
         """Removes expired records of the topics that this process writes to. They may have no reader that would."""
         with poll_limit(0.0):
             for name in list(self._topics_written):
-                for number in range(found.partitions if (found := self.topic(name)) else 0):
+                for number in range(topic.partitions if (topic := self.topic(name)) else 0):
                     if may_begin():
                         self._expire_if_due(Partition(name, number))
 
@@ -126,7 +128,7 @@ class RedisRecords:
 
     def topics(self, names: Collection[str]) -> dict[str, Topic]:
         texts = self._ask("MGET", *(_TOPIC + name for name in names)) if names else []
-        return {name: found for name, text in zip(names, texts, strict=True) if (found := _read_topic(name, text))}
+        return {name: topic for name, text in zip(names, texts, strict=True) if (topic := _read_topic(name, text))}
 
     def create(self, topic: str, partitions: int) -> bool:
         return self._make(topic, None, partitions, self._keep_s)
@@ -140,11 +142,11 @@ class RedisRecords:
             pipe.watch(_TOPIC + name)
             if _read_topic(name, pipe.execute_command("GET", _TOPIC + name)) != instead_of:
                 return False
-            kinds = {f"{name}:{number}": pipe.execute_command("TYPE", f"{name}:{number}") for number in range(partitions)}
-            for stream, kind in kinds.items():
-                if kind not in (b"none", b"stream"):
+            key_types = {f"{name}:{number}": pipe.execute_command("TYPE", f"{name}:{number}") for number in range(partitions)}
+            for stream, key_type in key_types.items():
+                if key_type not in (b"none", b"stream"):
                     raise ConfigError(_taken(name, stream))
-            self._removals.forget([stream for stream, kind in kinds.items() if kind == b"none"])
+            self._removals.forget([stream for stream, key_type in key_types.items() if key_type == b"none"])
             pipe.multi()
             pipe.execute_command("SET", _TOPIC + name, json.dumps([uuid.uuid4().hex, partitions, keep_s or 0.0]))
             for number in range(partitions):  # there is no other command for an empty stream
@@ -156,14 +158,14 @@ class RedisRecords:
                 return False
             return True
 
-    def _heal(self, name: str, lost: Topic) -> None:
+    def _recreate_topic(self, name: str, lost: Topic) -> None:
         """Gives the topic a new id after one of its streams was deleted by hand. Consumers then read it from its start and
         report the loss, instead of waiting for offsets that will belong to other records."""
         self._make(name, lost, lost.partitions, lost.keep_s)
 
     def delete(self, topic: str) -> None:
-        found = self.topic(topic)
-        streams = [f"{topic}:{number}" for number in range(found.partitions if found else 0)]
+        metadata = self.topic(topic)
+        streams = [f"{topic}:{number}" for number in range(metadata.partitions if metadata else 0)]
         self._ask("DEL", _TOPIC + topic, *(stream for stream in streams if self._ask("TYPE", stream) == b"stream"))
         with errors(self._url):
             self._removals.forget(streams)
@@ -198,7 +200,8 @@ class RedisRecords:
         return {}
 
     def _end_of_part(self, records: Sequence[Outgoing], start: int) -> int:
-        """Returns the index behind the records of one transaction. Headers are counted only where room is short."""
+        """Returns the end index of the records, from ``start`` on, that fit into one transaction. Keys and headers count
+        towards the size only after a failure has lowered the limit."""
         size, is_short, stop = 0, self._together_bytes < _TOGETHER_BYTES, min(len(records), start + _TOGETHER)
         for index in range(start, stop):
             _, key, value, headers = records[index]
@@ -212,18 +215,20 @@ class RedisRecords:
     def _append(
         self, records: Sequence[Outgoing], start: int, stop: int, names: list[str], at: bytes
     ) -> dict[int, PublishError]:
-        """Appends all records or none, also when the server's memory runs out in the middle."""
+        """Appends ``records[start:stop]`` in one transaction, and returns the errors by index. It appends all of them or none,
+        even if the server runs out of memory midway."""
         with self._client.pipeline() as pipe:
             pipe.watch(*(_TOPIC + name for name in names))
-            found = pipe.execute_command("MGET", *(_TOPIC + name for name in names))
-            topics = {name: topic for name, text in zip(names, found, strict=True) if (topic := _read_topic(name, text))}
+            texts = pipe.execute_command("MGET", *(_TOPIC + name for name in names))
+            topics = {name: topic for name, text in zip(names, texts, strict=True) if (topic := _read_topic(name, text))}
             if failures := refusals(records, topics.get):
                 return failures
             pipe.multi()
             streams = []
             for record in records[start:stop]:
                 name, key = record.topic, record.key
-                self._turn += key is None
+                if key is None:
+                    self._turn += 1
                 number = (self._turn if key is None else zlib.crc32(key)) % topics[name].partitions
                 streams.append(stream := f"{name}:{number}")
                 pipe.execute_command(
@@ -249,18 +254,18 @@ class RedisRecords:
         self, answers: Sequence[Any], streams: Sequence[str], records: Sequence[Outgoing], topics: dict[str, Topic]
     ) -> None:
         """Raises if a stream refused its entries. It took none of them, so the caller may append all again."""
-        wrong: Exception | None = None
+        refusal: Exception | None = None
         for answer, stream, record in zip(answers, streams, records, strict=True):
             if isinstance(answer, redis.ResponseError) and "equal or smaller" in str(answer):
                 self._timed.add(stream)
-                wrong = answer
+                refusal = answer
             elif isinstance(answer, Exception):
                 raise answer
             elif answer is None and record.topic in topics:
-                self._heal(record.topic, topics.pop(record.topic))
-                wrong = redis.ResponseError(f"the stream {stream} was deleted; the topic was created again")
-        if wrong is not None:
-            raise wrong
+                self._recreate_topic(record.topic, topics.pop(record.topic))
+                refusal = redis.ResponseError(f"the stream {stream} was deleted; the topic was created again")
+        if refusal is not None:
+            raise refusal
 
     def _denied(
         self, records: Sequence[Outgoing], names: list[str], topics: dict[str, Topic], error: Exception
@@ -285,8 +290,8 @@ class RedisRecords:
     # Reading
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
-        found = self.topic(topic)
-        streams = [f"{topic}:{number}" for number in range(found.partitions if found else 0)]
+        metadata = self.topic(topic)
+        streams = [f"{topic}:{number}" for number in range(metadata.partitions if metadata else 0)]
         with errors(self._url):
             return [
                 (self._removals.low(stream, extent), extent.high) if (extent := self._removals.extent(stream)) else (0, 0)
@@ -294,9 +299,11 @@ class RedisRecords:
             ]
 
     def _range(self, partition: Partition, offset: int, most: int) -> tuple[Topic | None, list[Record], bytes | None]:
-        """Returns the topic, its records from ``offset`` on, and the id before which they end because it has no offset.
+        """Reads up to ``most`` entries from ``offset`` on. Returns the topic, the records, and the id of the entry that ended
+        the read because it is too large for an offset, if any.
 
-        Asks for the topic before and after, since a server without memory refuses every transaction.
+        The topic is read before and after the entries instead of in a transaction, because a server that is out of memory
+        refuses every transaction.
         """
         with errors(self._url), self._client.pipeline(transaction=False) as pipe:
             self._check()
@@ -304,15 +311,15 @@ class RedisRecords:
             pipe.execute_command("XRANGE", stream_of(partition), id_of(offset), "+", "COUNT", most)
             pipe.execute_command("GET", _TOPIC + partition.topic)
             before, entries, after = pipe.execute()
-        if before != after or (found := _read_topic(partition.topic, after)) is None:
+        if before != after or (topic := _read_topic(partition.topic, after)) is None:
             return None, [], None
-        records = own_records(partition, found.id, entries)
+        records = own_records(partition, topic.id, entries)
         for id, fields in entries[len(records) :]:
-            record = record_of(partition, found.id, id, fields)
+            record = record_of(partition, topic.id, id, fields)
             if record.origin.offset >= FOREIGN - 1 and not has_offset(id):
-                return found, records, id
+                return topic, records, id
             records.append(record)
-        return found, records, None
+        return topic, records, None
 
     def read(self, partition: Partition, offset: int, max_records: int, log: str | None = None) -> list[Record]:
         if self._quiet.get(partition) == offset:
@@ -321,7 +328,7 @@ class RedisRecords:
         self._expire_if_due(partition)
         # Begins one record earlier: if that is still there, no record behind it was trimmed.
         try:
-            topic, records, odd = self._range(partition, offset - 1, min(max_records, self._page) + 1)
+            topic, records, oversized_id = self._range(partition, offset - 1, min(max_records, self._page) + 1)
         except PublishError:
             self._page = max(1, min(max_records, self._page) // 8)
             raise
@@ -330,9 +337,9 @@ class RedisRecords:
         follows = bool(records) and records[0].origin.offset == offset - 1
         last = records.pop(0) if follows else None
         del records[max_records:]
-        if odd and not records:
-            raise _too_large(partition, odd)
-        # A run without gaps needs no other question.
+        if oversized_id and not records:
+            raise _too_large(partition, oversized_id)
+        # If the offsets are contiguous, nothing was removed, and no further request is needed.
         if not (records[-1].origin.offset == offset + len(records) - 1 if records else follows):
             with errors(self._url):
                 records = self._across_gaps(partition, topic, offset, records, follows=follows, member=log is not None)
@@ -349,16 +356,19 @@ class RedisRecords:
     def _across_gaps(
         self, partition: Partition, topic: Topic, offset: int, records: list[Record], *, follows: bool, member: bool
     ) -> list[Record]:
-        """Returns the records before which nothing was removed, or raises PositionLost. ``follows`` says that the record
-        before ``offset`` is still there. Only a ``member`` of a group stops at an entry that XDEL has removed."""
+        """Checks whether a gap in the offsets means that entries were removed. Returns the records that are safe to deliver, or
+        raises PositionLost. ``follows`` says that the record before ``offset`` is still there. Only a ``member`` of a group
+        stops at an entry that XDEL has removed."""
         stream = stream_of(partition)
         extent = self._removals.extent(stream)
         if extent is None:
-            self._heal(partition.topic, topic)
+            self._recreate_topic(partition.topic, topic)
             return []
         if not follows and not (records and records[0].origin.offset == offset):
             if offset <= extent.first and self._count_below(partition, topic, offset) == extent.removed:
-                if member and offset:  # only entries that were read are gone: its successor must know that too
+                # Only entries that were already read are gone. Record that, so that the member that takes this partition over
+                # does not report a loss.
+                if member and offset:
                     self._removals.note(stream, offset, extent.removed)
             else:
                 # A position before the first entry of a stream that has lost none is one in an earlier stream of that name.
@@ -407,15 +417,18 @@ class RedisRecords:
             if news or self._blocking.woken.is_set():
                 return
             now = time.monotonic()
-            unchanged = self._tails.unchanged(one for one in self._ended if now < self._expire_at.get(one, 0.0))
-        self._quiet = {one: self._ended[one] for one in unchanged}
+            unchanged = self._tails.unchanged(
+                partition for partition in self._ended if now < self._expire_at.get(partition, 0.0)
+            )
+        self._quiet = {partition: self._ended[partition] for partition in unchanged}
         self._waited, self._look_all_at = True, now + _LOOK_ALL_S
 
     def wake(self) -> None:
         self._blocking.wake()
 
     def _ask_for_news(self, ends: dict[Partition, int], *blocking: str | int) -> None:
-        """Makes these partitions the quiet ones, unless one of them has a record behind its end."""
+        """Asks the server whether any of these partitions has a record after its end offset. If none has, marks all of them as
+        caught up."""
         self._quiet = {}
         if not self._ask(*_xread(ends, *blocking)):
             self._quiet = dict(ends)
@@ -446,14 +459,14 @@ class RedisRecords:
                 self.trim(partition, self._behind_expired(partition, extent, until_ms))
 
     def _behind_expired(self, partition: Partition, extent: Extent, until_ms: int) -> int:
-        """Searches by halves for the offset behind the last record that was added before ``until_ms``. A record without a time
-        expires only with a later one."""
+        """Returns the offset after the last record that was added before ``until_ms``, by binary search. A record without a
+        time expires only together with a later record."""
         low, high = extent.first, extent.high
         while low < high:
             middle = (low + high) // 2
-            found = self._range(partition, middle, 1)[1]
-            if found and 0 <= added_ms(found[0]) < until_ms:
-                low = found[0].origin.offset + 1
+            records = self._range(partition, middle, 1)[1]
+            if records and 0 <= added_ms(records[0]) < until_ms:
+                low = records[0].origin.offset + 1
             else:
                 high = middle
         return low
@@ -461,16 +474,16 @@ class RedisRecords:
     # Names of groups
 
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
-        if adopt or not (found := self._ask("HGET", _OWNERS, group)):  # a server without memory refuses even HSETNX
+        if adopt or not (stored := self._ask("HGET", _OWNERS, group)):  # a server without memory refuses even HSETNX
             self._ask("HSET" if adopt else "HSETNX", _OWNERS, group, json.dumps(database))
-            found = self._ask("HGET", _OWNERS, group)
-        return _read_owner(group, found) if found else database
+            stored = self._ask("HGET", _OWNERS, group)
+        return _read_owner(group, stored) if stored else database
 
     def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
         with errors(self._url), self._client.pipeline(transaction=False) as pipe:
             for group in groups:
                 pipe.execute_command("HGET", _OWNERS, group)  # a user's rights need not include HMGET
-            return {group: _read_owner(group, found) for group, found in zip(groups, pipe.execute(), strict=True) if found}
+            return {group: _read_owner(group, stored) for group, stored in zip(groups, pipe.execute(), strict=True) if stored}
 
     def disown(self, group: str) -> None:
         self._ask("HDEL", _OWNERS, group)
@@ -480,7 +493,7 @@ class RedisRecords:
 
 
 def _xread(ends: dict[Partition, int], *blocking: str | int) -> tuple[Any, ...]:
-    """Returns the command that asks for a record behind one of these ends."""
+    """Returns the XREAD command that asks for one record after each partition's end offset."""
     return "XREAD", "COUNT", 1, *blocking, "STREAMS", *map(stream_of, ends), *(id_of(offset - 1) for offset in ends.values())
 
 

@@ -1,8 +1,8 @@
-"""Removes old entries, and tells a gap between ids from entries that were removed.
+"""Trims Redis streams, and distinguishes a gap between ids from entries that were removed.
 
-Redis counts the entries that a stream has ever had, but does not note the id of the last one that was trimmed. So a hash
-keeps, for each stream, an offset below which all entries are gone, and how many were gone then. While that number is the same,
-nothing behind the offset was removed.
+Redis counts the entries that a stream has ever had, but does not record the id of the last one that was trimmed. So a hash
+keeps, for each stream, an offset below which all entries are gone, and how many were gone then. While that count is unchanged,
+nothing after the offset was removed.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from bothends.brokers.redis.entries import FOREIGN, id_of, offset_of
 __all__ = ["Extent", "Removals"]
 
 _TRIMMED = "bothends:trimmed"
-"""Has the offset under the stream's name, and the offset with the number under ``_counted(stream)``. An offset without a number
-is trusted: a trim is under way, or an earlier release made it."""
+"""The hash that has each stream's trim offset under the stream's name, and that offset with the count of removed entries under
+``_counted(stream)``. An offset without a count is trusted: a trim is under way, or an earlier release wrote it."""
 
 
 class Extent(NamedTuple):
-    """Describes a stream at one moment."""
+    """A snapshot of a Redis stream's offsets and entry counts."""
 
     first: int
     """The offset of its first entry, or ``high``."""
@@ -39,26 +39,27 @@ def _counted(stream: str) -> str:
 
 
 class Removals:
-    """Its methods raise the errors of redis-py. All of them work on a server without memory."""
+    """Trims Redis streams, and records how far each was trimmed. The methods raise the errors of redis-py, and all work on a
+    server that is out of memory."""
 
     def __init__(self, client: Any) -> None:
         self._ask = client.execute_command
 
     def extent(self, stream: str) -> Extent | None:
-        """Returns None if the stream is gone."""
+        """Returns the stream's current offsets and entry counts, or None if it does not exist."""
         try:
-            found = fields_of(self._ask("XINFO", "STREAM", stream))
+            info = fields_of(self._ask("XINFO", "STREAM", stream))
         except redis.ResponseError as error:
             if "no such key" in str(error):
                 return None
             raise
-        high, first, added = offset_of(found[b"last-generated-id"]) + 1, found[b"first-entry"], found[b"entries-added"]
+        high, first, added = offset_of(info[b"last-generated-id"]) + 1, info[b"first-entry"], info[b"entries-added"]
         return Extent(
             offset_of(first[0]) if first else high,
             high,
             added,
-            added - found[b"length"],
-            offset_of(found[b"max-deleted-entry-id"]),
+            added - info[b"length"],
+            offset_of(info[b"max-deleted-entry-id"]),
         )
 
     def low(self, stream: str, extent: Extent) -> int:
@@ -76,12 +77,13 @@ class Removals:
         return offset, removed if counted == offset else None
 
     def note(self, stream: str, offset: int, removed: int) -> None:
-        """Notes that all entries below ``offset`` are gone, ``removed`` in all, and none behind it."""
+        """Records that the stream's entries below ``offset`` are gone, ``removed`` in total, and that no later entry is."""
         if self._noted(stream) != (offset, removed):
             self._write(stream, offset, _counted(stream), f"{offset} {removed}")
 
     def _write(self, *fields: str | int) -> None:
-        with suppress(redis.OutOfMemoryError):  # without the note a reader may report a loss too many, never one too few
+        # Without this record, a reader may report a loss that did not happen, but it never misses one.
+        with suppress(redis.OutOfMemoryError):
             self._ask("HSET", _TRIMMED, *fields)
 
     def trim(self, stream: str, before: int) -> None:
@@ -91,7 +93,7 @@ class Removals:
             self._cut(stream, offset)
 
     def count(self, stream: str) -> None:
-        """Adds the number to an offset that has none."""
+        """Completes a recorded trim offset that has no count of removed entries yet, if no entry below it is left."""
         offset, removed = self._noted(stream)
         if removed is None and not self._ask("XREVRANGE", stream, id_of(offset - 1), "-", "COUNT", 1):
             self._cut(stream, offset)

@@ -15,7 +15,8 @@ __all__ = ["errors_of", "info_of", "server_ms", "warnings_of"]
 
 
 def info_of(client: Any) -> dict[str, str]:
-    """Returns the fields of INFO. Without that command, which is among the ``@dangerous``, returns what any user may know."""
+    """Returns the fields of the server's INFO. If that command is withheld (it is in ``@dangerous``), returns only the version
+    and the cluster mode, from HELLO."""
     try:
         text = client.execute_command("INFO").decode(errors="replace")
     except redis.ResponseError as error:

@@ -1,5 +1,5 @@
-"""Tells with one request which streams of a resting member are as they were. XREAD shows only new entries, and not that a
-stream was deleted or cut short."""
+"""Checks with one request which streams of an idle group member are unchanged. XREAD shows only new entries, and not that a
+stream was deleted or truncated."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from bothends.message import Record
 __all__ = ["Tails"]
 
 _STREAMS_MAX, _RECORD_BYTES_MAX = 128, 8 * 1024
-"""Keep the answer near 1 MB. Other streams never count as unchanged."""
+"""These limits keep the answer near 1 MB. Streams beyond them never count as unchanged."""
 
 
 class Tails:
@@ -32,16 +32,16 @@ class Tails:
             self._questions.pop(partition, None)
 
     def unchanged(self, partitions: Iterable[Partition]) -> list[Partition]:
-        """Returns those that give the same answer as at the last call. The caller must read the others, and so meets what has
-        changed, or what the server refuses. Raises the errors of redis-py."""
-        asked = [one for one in partitions if one in self._questions][:_STREAMS_MAX]
+        """Returns the partitions whose streams look the same as at the previous call. The caller must read the others, and so
+        finds any change or refusal. Raises the errors of redis-py."""
+        asked = [partition for partition in partitions if partition in self._questions][:_STREAMS_MAX]
         before, self._answers = self._answers, {}
         with self._client.pipeline(transaction=False) as pipe:
-            for one in asked:
-                pipe.execute_command(*self._questions[one])
+            for partition in asked:
+                pipe.execute_command(*self._questions[partition])
             answers = zip(asked, pipe.execute(raise_on_error=False), strict=True)
-        self._answers = {one: answer for one, answer in answers if answer and not isinstance(answer, Exception)}
-        return [one for one, answer in self._answers.items() if answer == before.get(one)]
+        self._answers = {partition: answer for partition, answer in answers if answer and not isinstance(answer, Exception)}
+        return [partition for partition, answer in self._answers.items() if answer == before.get(partition)]
 
 
 def _size(record: Record) -> int:

@@ -15,7 +15,8 @@ __all__ = ["ServiceBusBroker"]
 
 
 class ServiceBusBroker(QueueBroker):
-    """A topic is a topic, a consumer's queue is a subscription with sessions, and a key is a session."""
+    """The Azure Service Bus broker. Each topic is a Service Bus topic, a consumer's queue is a subscription with sessions, and
+    each key is a session."""
 
     features = Features(header_order=False, trim=False, queues=True, positions=False)
 

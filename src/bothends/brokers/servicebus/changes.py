@@ -1,7 +1,7 @@
-"""Creates or deletes an entity, and reports only what has happened.
+"""Creates or deletes a Service Bus entity, and verifies the outcome.
 
-The service makes one change of a topic at a time, and answers others with 409 or 429. So a 409 does not say that the entity
-exists, and a request without an answer may have been done. Only a look tells.
+The service makes one change of a topic at a time, and answers others with 409 or 429. So a 409 does not mean that the entity
+exists, and a request without an answer may have succeeded. Only reading the entity shows its state.
 """
 
 from __future__ import annotations
@@ -29,12 +29,14 @@ _OUTCOME_UNKNOWN = (408, 500, 502, 503, 504)
 
 
 def create(what: object, look: Callable[[], Any], make: Callable[[], object]) -> bool:
-    """Returns False if ``look`` finds the entity, and this call has not made it."""
+    """Creates a Service Bus entity with ``make``, and retries while the service is busy. Returns False if ``look`` finds the
+    entity and this call has not created it. ``what`` names it in errors."""
     return _bring_about(what, look, make, exists=True)
 
 
 def delete(what: object, look: Callable[[], Any], remove: Callable[[], object]) -> None:
-    """A missing entity is no error."""
+    """Deletes a Service Bus entity with ``remove``, and retries while the service is busy. ``look`` reads the entity, and
+    ``what`` names it in errors. A missing entity is not an error."""
     try:
         _bring_about(what, look, remove, exists=False)
     except PublishError as error:

@@ -38,7 +38,8 @@ def _unless(reason: str, what: object, call: Callable[[], T]) -> T | None:
 
 
 def _of_its_kind(get: Callable[[str], T], name: str, otherwise: str) -> T:
-    """Topics and queues share their names. The SDK fails with AttributeError at an entity of the other kind."""
+    """Returns ``get(name)``, or raises PublishError with the text ``otherwise`` if the entity is of the wrong kind. Topics and
+    queues share their names, and the SDK raises AttributeError for the other kind."""
     try:
         return get(name)
     except AttributeError as error:
@@ -56,22 +57,22 @@ def _broken(settings: Any, *, lacks_rule: bool) -> str:
 def _notes(metadata: str | None) -> dict[str, str]:
     """Returns what bothends has written into an entity's user metadata. Any other text there is kept under ``note``."""
     try:
-        found = json.loads(metadata or "{}")
+        parsed = json.loads(metadata or "{}")
     except (ValueError, RecursionError):
-        found = None
-    if isinstance(found, dict) and all(isinstance(one, str) for one in found.values()):
-        return found
+        parsed = None
+    if isinstance(parsed, dict) and all(isinstance(value, str) for value in parsed.values()):
+        return parsed
     return {"note": metadata or ""}
 
 
 class Entities:
-    """Implements ``contract.Server``."""
+    """Manages Service Bus topics and subscriptions through the management API. Implements ``QueueBrokerAdmin``."""
 
     def __init__(self, namespace: Namespace) -> None:
         self._namespace, self._admin = namespace, namespace.management()
         self._changer = namespace.management(changes.CHANGE_S)
         self._sources: dict[Place, Source] = {}
-        """What ``state`` has last seen."""
+        """Each queue's details from the latest call of ``state``."""
 
     def identity(self) -> str:
         return f"servicebus:{self._namespace.host}"
@@ -92,16 +93,16 @@ class Entities:
 
     def topic(self, name: str) -> TopicState:
         try:
-            found = self._topic(topic_name(name))
+            settings = self._topic(topic_name(name))
         except PublishError as error:
             if error.blame is Blame.BROKER:
                 raise
             return TopicState("denied", detail=str(error))
-        if found is None:
+        if settings is None:
             return TopicState("missing")
-        if found.status in ("Disabled", "SendDisabled"):
+        if settings.status in ("Disabled", "SendDisabled"):
             return TopicState("denied", detail="the topic is disabled; set its status to Active")
-        if found.enable_partitioning:
+        if settings.enable_partitioning:
             return TopicState("denied", detail="the topic is partitioned, and takes no batches; create it without partitioning")
         return TopicState("ok", 1)
 
@@ -131,17 +132,17 @@ class Entities:
 
     def state(self, place: Place) -> QueueState | None:
         address = address_of(place)
-        if (found := _unless("unknown_topic", address, lambda: self._read(address))) is None:
+        if (description := _unless("unknown_topic", address, lambda: self._read(address))) is None:
             return None
-        settings, counts, topics = found
-        keep = min(one.default_message_time_to_live or FOREVER for one in (settings, *topics))
+        settings, counts, topics = description
+        keep = min(entity.default_message_time_to_live or FOREVER for entity in (settings, *topics))
         notes, created = _notes(settings.user_metadata), counts.created_at_utc
-        own = queue_of(place.topic) is None
+        is_own_queue = queue_of(place.topic) is None
         source = self._sources[place] = Source(
             address, bool(settings.requires_session), settings.lock_duration.total_seconds(), str(created or "")
         )
         with translated(address):
-            rules = list(self._admin.list_rules(*address)) if own else []
+            rules = list(self._admin.list_rules(*address)) if is_own_queue else []
         return QueueState(
             str(address),
             ordered=source.has_sessions,
@@ -150,10 +151,12 @@ class Entities:
             keep_s=keep.total_seconds() if keep < FOREVER else None,
             id=source.id,
             lease_s=settings.lock_duration.total_seconds(),
-            broken=_broken(settings, lacks_rule=own and not rules),
+            broken=_broken(settings, lacks_rule=is_own_queue and not rules),
             risks=tuple(queue_risks(str(address), settings, counts, rules)),
             deliveries_max=None if settings.max_delivery_count == _DELIVERIES_MAX else settings.max_delivery_count,
-            owner=DatabaseId(notes["database"], notes.get("database_name", "")) if own and "database" in notes else None,
+            owner=DatabaseId(notes["database"], notes.get("database_name", ""))
+            if is_own_queue and "database" in notes
+            else None,
         )
 
     def create(self, place: Place) -> bool:
@@ -171,9 +174,11 @@ class Entities:
 
     def places(self, group: str) -> list[Place]:
         with translated(self._namespace.host):
-            topics = [(one.name, _notes(one.user_metadata).get("topic", one.name)) for one in self._admin.list_topics()]
-        found = [Place(group, topic) for name, topic in topics if topic_name(topic) == name.lower()]
-        return [place for place in found if self._subscription(address_of(place)) is not None]
+            topics = [
+                (entity.name, _notes(entity.user_metadata).get("topic", entity.name)) for entity in self._admin.list_topics()
+            ]
+        candidates = [Place(group, topic) for name, topic in topics if topic_name(topic) == name.lower()]
+        return [place for place in candidates if self._subscription(address_of(place)) is not None]
 
     def _subscription(self, address: Address) -> Any:
         return _unless("unknown_topic", address, lambda: self._admin.get_subscription(*address))
@@ -197,9 +202,9 @@ class Entities:
         return SessionReader(self._namespace, self._sources[place], partition, wake)
 
     def risks(self, topic: str | None) -> list[Risk]:
-        if topic is None or queue_of(topic) is not None or (found := self._topic(topic_name(topic))) is None:
+        if topic is None or queue_of(topic) is not None or (settings := self._topic(topic_name(topic))) is None:
             return []
-        return list(topic_risks(topic, found, self._namespace.message_bytes))
+        return list(topic_risks(topic, settings, self._namespace.message_bytes))
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         addresses = dict.fromkeys(str(address_of(Place(group, topic))) for group in groups)

@@ -33,11 +33,11 @@ _BASE64, _ESCAPED = "bothends-base64-", "bothends-own-"
 _AGAIN = re.compile(r"bothends-again-\d+-(.*)", re.DOTALL)
 _CLOUD_EVENTS = re.compile(r"(?:cloudevents[_:]|ce-)(.+)", re.IGNORECASE)
 _SHORT = re.compile(rb"[!-~]([ -~]{0,126}[!-~])?")
-"""What a session's id, or another of the service's own properties, can be without any doubt."""
+"""Matches the values that are certainly valid as a session id, or as another of the service's own properties."""
 _ATTRIBUTES = (("subject", "ce_type"), ("content_type", "content-type"), ("correlation_id", "ce_correlationid"))
 _PROPERTY_MAX, _PROPERTIES_MAX = 32_000, 62_000
 _FIELD_BYTES, _MESSAGE_BYTES = 10, 300
-"""At least what AMQP adds to a property; and to a message, with its ids."""
+"""Upper bounds for the bytes that AMQP adds to one property, and to one message with its ids."""
 _SLACK_BYTES = 5_000
 """The service allows this much more than ``message_bytes``, which is what an event may have."""
 _IDLE_S = 120.0
@@ -85,16 +85,16 @@ def _bytes(value: object) -> bytes:
 
 
 def _plain(value: Any) -> Any:
-    """The SDK decodes all AMQP strings as bytes."""
+    """Converts a decoded AMQP value for JSON, by turning its bytes into text. The SDK returns all AMQP strings as bytes."""
     if isinstance(value, dict):
-        return {str(_plain(name)): _plain(one) for name, one in value.items()}
+        return {str(_plain(name)): _plain(item) for name, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_plain(one) for one in value]
+        return [_plain(item) for item in value]
     return value.decode(errors="replace") if isinstance(value, bytes) else value
 
 
 def _body(message: ServiceBusReceivedMessage) -> bytes:
-    """A body that is an AMQP value, and no text, becomes JSON."""
+    """Returns a received message's body as bytes. An AMQP value or sequence that is not text is encoded as JSON."""
     body = message.body
     if body is None or isinstance(body, bytes | str):
         return _bytes(body or b"")
@@ -104,7 +104,7 @@ def _body(message: ServiceBusReceivedMessage) -> bytes:
 
 
 def record_of(partition: Partition, log: str, message: ServiceBusReceivedMessage) -> Record:
-    given: dict[str, bytes] = {}
+    properties: dict[str, bytes] = {}
     for raw_name, value in (message.application_properties or {}).items():
         name = _bytes(raw_name).decode(errors="surrogateescape")
         if name.startswith(_BASE64):
@@ -114,16 +114,16 @@ def record_of(partition: Partition, log: str, message: ServiceBusReceivedMessage
             with contextlib.suppress(ValueError, OverflowError, OSError):  # an AMQP timestamp, unless it is out of range
                 value = datetime.fromtimestamp(value / 1000, UTC).isoformat()
         if value is not None:
-            given[name] = _bytes(value)
-    by_bothends, key, tombstone = given.pop(_LAYOUT, None), given.pop(_KEY, None), given.pop(_TOMBSTONE, None)
+            properties[name] = _bytes(value)
+    by_bothends, key, tombstone = properties.pop(_LAYOUT, None), properties.pop(_KEY, None), properties.pop(_TOMBSTONE, None)
     session = _bytes(message.session_id or b"")
     if key is None and session and not (by_bothends and session.startswith(_PREFIX.encode())):
         key = session
     if not by_bothends:
-        given = _envelope(partition.topic, message, given) | given
-    again = {name: match[1] for name in sorted(given) if (match := _AGAIN.fullmatch(name))}
-    headers = [(name.removeprefix(_ESCAPED), value) for name, value in given.items() if name not in again]
-    headers += [(own.removeprefix(_ESCAPED), given[name]) for name, own in again.items()]
+        properties = _envelope(partition.topic, message, properties) | properties
+    again = {name: match[1] for name in sorted(properties) if (match := _AGAIN.fullmatch(name))}
+    headers = [(name.removeprefix(_ESCAPED), value) for name, value in properties.items() if name not in again]
+    headers += [(original.removeprefix(_ESCAPED), properties[name]) for name, original in again.items()]
     at = message.enqueued_time_utc
     return Record(
         RecordPosition(*partition, message.sequence_number or 0),
@@ -135,17 +135,18 @@ def record_of(partition: Partition, log: str, message: ServiceBusReceivedMessage
     )
 
 
-def _envelope(topic: str, message: ServiceBusReceivedMessage, given: Mapping[str, bytes]) -> dict[str, bytes]:
+def _envelope(topic: str, message: ServiceBusReceivedMessage, properties: Mapping[str, bytes]) -> dict[str, bytes]:
     """Returns the headers that consumers need: from another producer's CloudEvents attributes, else from its properties."""
-    found = {name: getattr(message, field) for field, name in (*_ATTRIBUTES, ("message_id", "ce_id"))} | {"ce_source": topic}
-    for name, value in given.items():
+    headers = {name: getattr(message, field) for field, name in (*_ATTRIBUTES, ("message_id", "ce_id"))} | {"ce_source": topic}
+    for name, value in properties.items():
         if match := _CLOUD_EVENTS.fullmatch(name):
-            found["content-type" if match[1].lower() == "datacontenttype" else f"ce_{match[1].lower()}"] = value
-    return {name: _bytes(value) for name, value in found.items() if value}
+            headers["content-type" if match[1].lower() == "datacontenttype" else f"ce_{match[1].lower()}"] = value
+    return {name: _bytes(value) for name, value in headers.items() if value}
 
 
 class BatchSender:
-    """Implements ``contract.Sender``. The service stores a batch completely or not at all."""
+    """Publishes messages to Service Bus topics. Implements ``TopicSender``. The service stores a batch completely or not at
+    all."""
 
     def __init__(self, namespace: Namespace) -> None:
         self._client = namespace.client(ANSWER_S)

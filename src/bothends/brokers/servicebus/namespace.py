@@ -41,7 +41,7 @@ _WRONG_KEY = re.compile(r"InvalidSignature|invalid signature|InvalidIssuer|Inval
 
 class Address(NamedTuple):
     name: str
-    """Of a queue, or of the subscription's topic."""
+    """The name of a queue, or of the subscription's topic."""
     subscription: str = ""
 
     def __str__(self) -> str:
@@ -49,7 +49,8 @@ class Address(NamedTuple):
 
 
 def _allowed(name: str, most: int) -> str:
-    """Service Bus ignores case, and wants a letter or digit at both ends. Any other name ends in its hash."""
+    """Returns ``name`` if it is a valid Service Bus name of at most ``most`` characters, or else a sanitized form that ends in
+    its hash. Service Bus ignores case, and requires a letter or digit at both ends."""
     if len(name) <= most and _PLAIN_NAME.fullmatch(name) and not _MAPPED_NAME.fullmatch(name):
         return name
     start = re.sub(r"[^a-z0-9._-]", "-", name.lower()).lstrip("._-")[: most - 18] or "x"
@@ -95,7 +96,7 @@ def _blame(error: Exception) -> tuple[Blame, str]:
 
 
 class _WithoutTls(RequestsTransport):  # type: ignore[misc, unused-ignore]
-    """The SDK's management client uses TLS even for an emulator."""
+    """An HTTP transport that sends requests without TLS. The SDK's management client would use TLS even for an emulator."""
 
     def send(self, request: Any, **options: Any) -> Any:
         request.url = "http" + request.url.removeprefix("https").removeprefix("http")
@@ -107,29 +108,31 @@ class Namespace:
 
     def __init__(self, url: str, **given: object) -> None:
         user, self._authority, path, query = parts_of(url)
-        options, wrong = dict(parse_qsl(query, keep_blank_values=True)), f"{mask(url)}: "
+        options, error_prefix = dict(parse_qsl(query, keep_blank_values=True)), f"{mask(url)}: "
         options |= {name: str(value).lower() for name, value in given.items()}
         if unknown := sorted(options.keys() - {"tls", *_NUMBERS}):
-            raise ConfigError(f"{wrong}unknown option {unknown[0]!r}; there are tls, {', '.join(_NUMBERS)}")
+            raise ConfigError(f"{error_prefix}unknown option {unknown[0]!r}; there are tls, {', '.join(_NUMBERS)}")
         if options.get("tls", "true") not in ("true", "false"):
-            raise ConfigError(f"{wrong}tls is true or false")
+            raise ConfigError(f"{error_prefix}tls is true or false")
         self._tls = options.get("tls") != "false"
-        self.lease_s, self.wait_s, sessions, size = (_number(wrong, name, options) for name in _NUMBERS)
+        self.lease_s, self.wait_s, sessions, size = (_number(error_prefix, name, options) for name in _NUMBERS)
         self.sessions, self.message_bytes = int(sessions), int(size)
         policy, _, key = map(unquote, user.partition(":"))
         if not re.fullmatch(r"[\w.-]+(:\d{1,5})?", self._authority) or path.strip("/") or (user and not (policy and key)):
             raise ConfigError(
-                f"{wrong}write servicebus://NAME.servicebus.windows.net, or put POLICY:KEY@ before the host, "
+                f"{error_prefix}write servicebus://NAME.servicebus.windows.net, or put POLICY:KEY@ before the host, "
                 f"with %2F for each / of the key"
             )
         ((host, port),) = addresses(self._authority)
         self.host = host.lower()
         if ";" in policy + key:
-            raise ConfigError(f"{wrong}POLICY and KEY have no ';'; take them from SharedAccessKeyName and SharedAccessKey")
+            raise ConfigError(
+                f"{error_prefix}POLICY and KEY have no ';'; take them from SharedAccessKeyName and SharedAccessKey"
+            )
         if self._tls and port not in ("", "5671"):
-            raise ConfigError(f"{wrong}the SDK knows only port 5671 with TLS; for an emulator, add tls=false")
+            raise ConfigError(f"{error_prefix}the SDK knows only port 5671 with TLS; for an emulator, add tls=false")
         if not self._tls and not user:
-            raise ConfigError(f"{wrong}tls=false is for emulators, and needs POLICY:KEY@ before the host")
+            raise ConfigError(f"{error_prefix}tls=false is for emulators, and needs POLICY:KEY@ before the host")
         self._secret = user and (
             f"Endpoint=sb://{self.host if self._tls else self._authority};SharedAccessKeyName={policy};"
             f"SharedAccessKey={key};UseDevelopmentEmulator={str(not self._tls).lower()}"
@@ -146,7 +149,7 @@ class Namespace:
             return self._token
 
     def client(self, opening_s: float) -> ServiceBusClient:
-        """``opening_s`` limits the opening of each sender or receiver."""
+        """Creates a client for sending and receiving. ``opening_s`` limits the opening of each sender or receiver."""
         options: dict[str, Any] = {
             "retry_total": 0,
             "try_timeout": opening_s,
@@ -172,9 +175,9 @@ class Namespace:
             credential.close()
 
 
-def _number(wrong: str, name: str, options: dict[str, str]) -> float:
+def _number(error_prefix: str, name: str, options: dict[str, str]) -> float:
     default, low, high = _NUMBERS[name]
     text = options.get(name, str(default))
     if not re.fullmatch(r"[0-9]+(\.[0-9]+)?", text) or not low <= float(text) <= high:
-        raise ConfigError(f"{wrong}{name} is a number from {low} to {high}, not {text!r}")
+        raise ConfigError(f"{error_prefix}{name} is a number from {low} to {high}, not {text!r}")
     return float(text)

@@ -30,13 +30,13 @@ __all__ = ["SessionReader", "Source"]
 _AHEAD = 50
 """Unsettled messages of one receiver. The SDK may hold as many more of a session."""
 _ARRIVED_BYTES = 16 * 1024 * 1024
-"""Bytes of messages that wait here, above which no more are read."""
+"""No more messages are read while this many bytes wait here."""
 _LOOK_S = 0.02
-"""Seconds of one look at a connection."""
+"""Seconds that one short receive waits on a connection."""
 _FIRST_S = 1.0
-"""Seconds for the first message of a session."""
+"""Seconds that a receiver waits for the first message of a session."""
 _TURN_S = 10.0
-"""Seconds after which a session that never runs empty makes room for others."""
+"""Seconds after which a receiver leaves a session that never runs empty, so that other sessions get a turn."""
 _ASKING_S = 1.0
 """Seconds after a call of ``take`` for which messages are read."""
 _AGAIN = Backoff(0.1, 2.0)
@@ -53,12 +53,13 @@ class Source(NamedTuple):
 class _Held:
     message: ServiceBusReceivedMessage
     since_s: float
-    """When its own lock began or was renewed. A session has one lock for all."""
+    """When the message's own lock began or was renewed. A session has one lock for all its messages."""
 
 
 @dataclass(slots=True, eq=False)
 class _Hand:
-    """What one receiver has. Only its thread touches ``held``."""
+    """The locked messages and pending acknowledgements of one Service Bus receiver. Only the receiver's thread uses
+    ``held``."""
 
     since_s: float
     """When the session's lock, or else the oldest one, began or was renewed."""
@@ -68,8 +69,11 @@ class _Hand:
 
 
 class SessionReader:
-    """Implements ``contract.Reader``. One thread waits for a session. Each that gets one starts another, up to ``sessions``; a
-    thread ends when it has waited in vain and another one waits. A queue without sessions has one thread."""
+    """Reads a Service Bus subscription or queue. Implements ``QueueReader``.
+
+    One thread waits for a session. Each thread that gets one starts another, up to the URL's ``sessions``. A thread ends when
+    its wait times out while another thread is waiting too. A queue without sessions has one thread.
+    """
 
     def __init__(self, namespace: Namespace, source: Source, partition: Partition, wake: Callable[[], None]) -> None:
         self.problem: PublishError | None = None
@@ -85,8 +89,8 @@ class SessionReader:
         self._room = 0
         """How many more messages the worker wants than have arrived."""
         self._owed = False
-        """Whether that wish has not reached the broker yet. It stands until then, or a queue that must first be connected
-        would always lose to the worker's other queues."""
+        """Whether the worker's demand has not reached the broker yet. The demand stays in force until then. Otherwise a queue
+        that must first be connected would always lose to the worker's other queues."""
         self._polled_s = self._asked_s = self._not_before_s = float("-inf")
         self._lost: QueueLost | None = None
         self._failure: Exception | None = None
@@ -99,7 +103,7 @@ class SessionReader:
         with self._lock:
             if self._failure is not None:
                 raise self._failure
-            if any(hand.since_s + self._source.lock_s <= now_s for hand in set(self._unsettled.values())):
+            if any(state.since_s + self._source.lock_s <= now_s for state in set(self._unsettled.values())):
                 self._lost = self._lost or QueueLost(f"a lock was not renewed for {self._source.lock_s:g} s")
             if self._lost is not None:
                 raise self._lost
@@ -111,32 +115,34 @@ class SessionReader:
                 self._asked_s = now_s
             if self._room > 0:
                 self._start(1)
-                for hand in self._hands if not self._source.has_sessions else ():
-                    hand.stirred.set()
+                if not self._source.has_sessions:
+                    for state in self._hands:
+                        state.stirred.set()
             taken = [self._arrived.popleft() for _ in range(min(most, len(self._arrived)))]
-            self._arrived_bytes -= sum(len(one.record.value or b"") for one in taken)
+            self._arrived_bytes -= sum(len(delivery.record.value or b"") for delivery in taken)
         return taken
 
     def settle(self, offsets: Sequence[int]) -> None:
         with self._lock:
             self._asked_s = time.monotonic()  # a worker that was busy is about to ask, so its receiver stays
             for offset in offsets:
-                if (hand := self._unsettled.pop(offset, None)) is not None:
-                    hand.done.append(offset)
-                    hand.stirred.set()
+                if (state := self._unsettled.pop(offset, None)) is not None:
+                    state.done.append(offset)
+                    state.stirred.set()
 
     def stop_taking(self) -> None:
         with self._lock:
             self._stopping, self._room, self._owed = True, 0, False
 
     def close(self, timeout_s: float) -> None:
-        """The SDK cannot end a wait for a session. That thread ends by itself, and gives back what it gets."""
+        """Stops the receiver threads, and waits up to ``timeout_s`` for them. The SDK cannot interrupt a wait for a session, so
+        such a thread ends later by itself, and gives back what it receives."""
         started_s = time.monotonic()
         with self._lock:
             self._closed = True
             threads = [(thread, min(timeout_s, 1.0) if thread in self._waiting else timeout_s) for thread in self._threads]
-            for hand in self._hands:
-                hand.stirred.set()
+            for state in self._hands:
+                state.stirred.set()
         for thread, limit_s in threads:
             thread.join(max(0.0, started_s + limit_s - time.monotonic()))
 
@@ -151,7 +157,8 @@ class SessionReader:
         )
 
     def _start(self, waiting: int) -> None:
-        """Starts threads until so many wait. The caller has the lock."""
+        """Starts receiver threads until ``waiting`` of them wait for messages, within the limit on threads. The caller holds
+        the lock."""
         most = self._namespace.sessions if self._source.has_sessions else 1
         while (
             len(self._waiting) < waiting
@@ -164,7 +171,7 @@ class SessionReader:
                 target=self._run, args=(after_gap,), name="bothends-receive", daemon=True, **empty_context()
             )
             thread.start()
-            self._threads = [*(one for one in self._threads if one.is_alive()), thread]
+            self._threads = [*(other for other in self._threads if other.is_alive()), thread]
             self._working.add(thread)
             self._waiting.add(thread)
 
@@ -192,7 +199,8 @@ class SessionReader:
             self._wake()
 
     def _check_source(self) -> None:
-        """Only a connected receiver learns of a deletion. A new topic or queue uses the old one's sequence numbers again."""
+        """Raises PublishError if the queue or subscription was deleted and created again, since a new one reuses the old
+        sequence numbers. Only a connected receiver would notice the deletion by itself."""
         address = self._source.address
         with self._namespace.management() as admin:
             counts = (
@@ -247,97 +255,102 @@ class SessionReader:
     # One receiver
 
     def _serve(self, receiver: ServiceBusReceiver) -> None:
-        hand, why = _Hand(time.monotonic()), "its connection has failed"
+        state, why = _Hand(time.monotonic()), "its connection has failed"
         with self._lock:
-            self._hands.add(hand)
+            self._hands.add(state)
         try:
-            self._read(receiver, hand)
+            self._read(receiver, state)
         except (SessionLockLostError, MessageLockLostError):
             why = "its lock has ended"
         finally:
             with self._lock:
-                self._hands.discard(hand)
-                if hand in self._unsettled.values():
+                self._hands.discard(state)
+                if state in self._unsettled.values():
                     self._lost = self._lost or QueueLost(f"a receiver has lost its messages: {why}")
 
-    def _read(self, receiver: ServiceBusReceiver, hand: _Hand) -> None:
+    def _read(self, receiver: ServiceBusReceiver, state: _Hand) -> None:
         started_s, has_sessions, got_any = time.monotonic(), self._source.has_sessions, False
         while True:
             closed = self._closed
-            hand.stirred.clear()
-            while hand.done:
-                receiver.complete_message(hand.held.pop(hand.done.popleft()).message)
-                self._renew(receiver, hand)
+            state.stirred.clear()
+            while state.done:
+                receiver.complete_message(state.held.pop(state.done.popleft()).message)
+                self._renew(receiver, state)
             if closed:
-                for held in () if has_sessions else hand.held.values():  # closing a session gives all of it back
-                    receiver.abandon_message(held.message)
+                if not has_sessions:  # closing a session gives all of its messages back
+                    for held in state.held.values():
+                        receiver.abandon_message(held.message)
                 return
-            self._renew(receiver, hand)
+            self._renew(receiver, state)
             age_s = time.monotonic() - started_s
-            reads = self._wanted() and len(hand.held) < _AHEAD and not (has_sessions and age_s > _TURN_S)
+            reads = self._wanted() and len(state.held) < _AHEAD and not (has_sessions and age_s > _TURN_S)
             if reads and not has_sessions and self._room <= 0:
-                hand.stirred.wait(5 * _LOOK_S)
+                state.stirred.wait(5 * _LOOK_S)
                 continue
-            found = self._receive(receiver, hand) if reads else []
-            if reads and not found and not has_sessions:
+            messages = self._receive(receiver, state) if reads else []
+            if reads and not messages and not has_sessions:
                 with self._lock:
                     self._owed = False
-            if found:
+            if messages:
                 got_any = True
-                self._hand_over(hand, found)
-            elif not hand.held and (not reads or not has_sessions or got_any or age_s > _FIRST_S):
+                self._hand_over(state, messages)
+            elif not state.held and (not reads or not has_sessions or got_any or age_s > _FIRST_S):
                 return
-            if hand.held:
-                hand.stirred.wait(_LOOK_S if found else 5 * _LOOK_S)
+            if state.held:
+                state.stirred.wait(_LOOK_S if messages else 5 * _LOOK_S)
 
-    def _receive(self, receiver: ServiceBusReceiver, hand: _Hand) -> list[ServiceBusReceivedMessage]:
-        """Giving a message back counts as a delivery, but closing a session does not."""
-        most = _AHEAD - len(hand.held)
+    def _receive(self, receiver: ServiceBusReceiver, state: _Hand) -> list[ServiceBusReceivedMessage]:
+        """Receives the next messages. Without sessions it takes only as many as the worker wants, because giving a message back
+        counts as a delivery, while closing a session does not."""
+        most = _AHEAD - len(state.held)
         if not self._source.has_sessions:
             most = max(1, min(most, self._room))
-        if hand.held or self._source.has_sessions:
+        if state.held or self._source.has_sessions:
             return receiver.receive_messages(most, max_wait_time=_LOOK_S)
         with self._lock:
             self._waiting.add(threading.current_thread())
-        found = receiver.receive_messages(most, max_wait_time=self._namespace.wait_s)
+        messages = receiver.receive_messages(most, max_wait_time=self._namespace.wait_s)
         with self._lock:
             self._waiting.discard(threading.current_thread())
-        return found
+        return messages
 
-    def _hand_over(self, hand: _Hand, messages: Sequence[ServiceBusReceivedMessage]) -> None:
+    def _hand_over(self, state: _Hand, messages: Sequence[ServiceBusReceivedMessage]) -> None:
         now_s = time.monotonic()
-        taken = [Taken(record_of(self._partition, self._source.id, one), None, bool(one.delivery_count)) for one in messages]
+        taken = [
+            Taken(record_of(self._partition, self._source.id, message), None, bool(message.delivery_count))
+            for message in messages
+        ]
         with self._lock:
             self._owed = False
-            if not self._source.has_sessions and not hand.held:
-                hand.since_s = now_s
-            for one, message in zip(taken, messages, strict=True):
-                offset = one.record.origin.offset
-                if offset in self._unsettled or offset in hand.held:
+            if not self._source.has_sessions and not state.held:
+                state.since_s = now_s
+            for delivery, message in zip(taken, messages, strict=True):
+                offset = delivery.record.origin.offset
+                if offset in self._unsettled or offset in state.held:
                     self._lost = self._lost or QueueLost("a message has come again, so its lock had ended")
                     break
                 ignore_lock_time(message)
-                hand.held[offset], self._unsettled[offset] = _Held(message, now_s), hand
-                self._arrived.append(one)
+                state.held[offset], self._unsettled[offset] = _Held(message, now_s), state
+                self._arrived.append(delivery)
                 self._room -= 1
-                self._arrived_bytes += len(one.record.value or b"")
+                self._arrived_bytes += len(delivery.record.value or b"")
         self._wake()
 
-    def _renew(self, receiver: ServiceBusReceiver, hand: _Hand) -> None:
+    def _renew(self, receiver: ServiceBusReceiver, state: _Hand) -> None:
         """Renews locks of which a third has passed, if the worker has polled since."""
         now_s, lock_s = time.monotonic(), self._source.lock_s
-        if hand.held and hand.since_s + lock_s <= now_s:
+        if state.held and state.since_s + lock_s <= now_s:
             raise MessageLockLostError
         due_s = self._polled_s - lock_s / 3
         if self._source.has_sessions:
-            if hand.since_s < due_s:
+            if state.since_s < due_s:
                 receiver.session.renew_lock(timeout=ANSWER_S)
                 ignore_lock_time(receiver)
-                hand.since_s = now_s
+                state.since_s = now_s
             return
-        for held in hand.held.values():
+        for held in state.held.values():
             if held.since_s < due_s:
                 receiver.renew_message_lock(held.message, timeout=ANSWER_S)
                 ignore_lock_time(held.message)
                 held.since_s = now_s
-        hand.since_s = min((held.since_s for held in hand.held.values()), default=now_s)
+        state.since_s = min((held.since_s for held in state.held.values()), default=now_s)

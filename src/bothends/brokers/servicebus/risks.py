@@ -58,7 +58,8 @@ def topic_risks(name: str, settings: Any, message_bytes: int) -> Iterator[Risk]:
 
 
 def queue_risks(name: str, settings: Any, counts: Any, rules: Sequence[Any]) -> Iterator[Risk]:
-    """``rules`` are those of a consumer's own subscription."""
+    """Yields the risks in the settings of a Service Bus queue or subscription. ``rules`` are the filter rules, if it is a
+    consumer's own subscription."""
     yield from _idle_deletion(name, settings)
     if counts.dead_letter_message_count:
         yield Risk(
@@ -77,7 +78,10 @@ def queue_risks(name: str, settings: Any, counts: Any, rules: Sequence[Any]) -> 
             "watch that queue, or remove ForwardDeadLetteredMessagesTo",
         )
     filters = [rule.filter for rule in rules]
-    if filters and not any(isinstance(one, TrueRuleFilter) or getattr(one, "sql_expression", "") == "1=1" for one in filters):
+    if filters and not any(
+        isinstance(rule_filter, TrueRuleFilter) or getattr(rule_filter, "sql_expression", "") == "1=1"
+        for rule_filter in filters
+    ):
         yield Risk(
             "warning",
             "servicebus-filter",

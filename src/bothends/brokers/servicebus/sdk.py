@@ -1,4 +1,4 @@
-"""Corrects habits of the SDK for which it has no option. All uses of its private attributes are here."""
+"""Works around behaviour of the Service Bus SDK that it has no option for. All uses of its private attributes are here."""
 
 from __future__ import annotations
 
@@ -31,14 +31,16 @@ class _LimitedHandshake(ssl.SSLContext):
 
 @cache
 def tls_context() -> ssl.SSLContext:
-    """Trusts what the SDK would trust. With its own context, it waits for ever for a handshake."""
+    """Returns a TLS context that trusts the same certificates as the SDK, but limits the handshake. The SDK's own context would
+    wait for ever."""
     context = _LimitedHandshake(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(certifi.where())
     return context
 
 
 def open_within(limit_s: float, handler: ServiceBusSender | ServiceBusReceiver) -> None:
-    """The SDK waits for ever for a server that accepts a connection and then says nothing. Ending its socket stops that."""
+    """Opens a sender or receiver, and shuts its socket down shortly after ``limit_s`` if it is still opening. The SDK would
+    wait for ever for a server that accepts a connection and then stays silent."""
 
     def end() -> None:
         with suppress(AttributeError, OSError):  # it has no socket, or has closed it meanwhile
@@ -54,18 +56,23 @@ def open_within(limit_s: float, handler: ServiceBusSender | ServiceBusReceiver) 
 
 
 def allow_slow_writes(sender: ServiceBusSender) -> None:
-    """The SDK gives up a write after 0.2 s. Its option for that would also lengthen each pause while it opens a sender."""
+    """Raises the sender's socket timeout, since the SDK gives up a write after 0.2 s. The SDK's option for that would also
+    lengthen each pause while it opens a sender."""
     _socket_of(sender).settimeout(ANSWER_S / 2)
 
 
 def keep_to_one_thread(receiver: ServiceBusReceiver) -> None:
-    """Without prefetch, the SDK starts a thread that reads from the connection too, whatever ``keep_alive`` says."""
+    """Disables the receiver's keep-alive thread. Without prefetch, the SDK would start one that also reads from the connection,
+    whatever ``keep_alive`` says."""
     attrgetter("_handler")(receiver)._keep_alive_interval = math.inf
 
 
 def ignore_lock_time(locked: ServiceBusReceiver | ServiceBusReceivedMessage) -> None:
-    """The SDK compares the end of a lock with this machine's clock, and refuses all work if that is ahead. The reader counts
-    the seconds itself, and the service refuses a lock that has ended. Each renewal sets the time again."""
+    """Makes the SDK treat a message's or session's lock as never expiring. Call it again after each renewal.
+
+    The SDK compares the end of a lock with this machine's clock, and refuses all work if that clock is ahead. The reader counts
+    the seconds itself, and the service refuses a lock that has ended.
+    """
     if isinstance(locked, ServiceBusReceivedMessage):
         locked._expiry = _NEVER
     elif locked.session is not None:

@@ -25,7 +25,7 @@ _WAIT_S = 30.0
 
 
 class SharedToken:
-    """Is a credential for any thread. The SDK asks it for one scope only."""
+    """An Azure credential that caches one access token for all threads and connections. The SDK asks it for only one scope."""
 
     def __init__(self, credential: TokenCredential) -> None:
         self._credential = credential
@@ -35,7 +35,8 @@ class SharedToken:
         self._not_before_s = -math.inf
 
     def get_token(self, *scopes: str, **options: Any) -> AccessToken:
-        """Raises ClientAuthenticationError if there is no token. While one is valid, only the thread that renews it waits."""
+        """Returns the cached token, and renews it shortly before it expires. While it is valid, only the renewing thread waits.
+        Raises ClientAuthenticationError if there is no token."""
         if options.get("claims"):  # the service has refused the token, and says what a new one needs
             self._token = self._credential.get_token(*scopes, **options)
             return self._token

@@ -51,7 +51,8 @@ def unavailable(why: object) -> PublishError:
 
 
 def error_of(about: str, code: str, message: str) -> PublishError:
-    """Returns the error for a code of AWS. An unknown code is the broker's fault, and so costs no event an attempt."""
+    """Converts an AWS error code into a PublishError. An unknown code is blamed on the broker, so that the event does not use a
+    retry."""
     short = code.removeprefix("AWS.SimpleQueueService.").removesuffix("Exception")
     text = f"{about}: {message} ({code})"
     if "throttl" in short.lower() or short in ("OverLimit", "RequestLimitExceeded"):
@@ -69,7 +70,8 @@ def error_of(about: str, code: str, message: str) -> PublishError:
 
 
 class Account:
-    """Has the one session of a broker, so that credentials are fetched and renewed once. Any thread may use it."""
+    """Creates boto3 clients from one session for each broker, so that credentials are fetched and renewed once. Any thread may
+    use it."""
 
     def __init__(self, options: Options) -> None:
         self.options = options
@@ -78,7 +80,7 @@ class Account:
         self._using = threading.Lock()
 
     def client(self, service: str, timeout_s: float) -> Any:
-        """The SDK makes no second attempt: the callers do, with pauses of their own."""
+        """Creates a boto3 client for an AWS service. Its retries are off, because the callers retry with their own backoff."""
         options = self.options
         config = Config(
             connect_timeout=min(timeout_s, _CONNECT_S),
@@ -107,7 +109,8 @@ class Account:
 
 
 class Clients:
-    """The connections of one thread at a time. Each is opened at its first use."""
+    """Makes AWS requests for one thread at a time. It caches a boto3 client for each service and timeout, created at first
+    use."""
 
     def __init__(self, account: Account) -> None:
         self.account = account
@@ -120,8 +123,10 @@ class Clients:
         try:
             answer: dict[str, Any] = getattr(client, method)(**parameters)
         except ClientError as error:
-            found = error.response.get("Error", {})
-            raise error_of(f"{about}: {error.operation_name}", found.get("Code") or "", found.get("Message") or "") from error
+            details = error.response.get("Error", {})
+            raise error_of(
+                f"{about}: {error.operation_name}", details.get("Code") or "", details.get("Message") or ""
+            ) from error
         except (BotoCoreError, ResponseParserError) as error:
             raise unavailable(error) from error
         return answer

@@ -31,7 +31,8 @@ _READING = (
 
 
 def _part(name: str, most: int) -> str:
-    """AWS allows no dots, so they become ``_``. A name that could then be taken for another one gets a hash."""
+    """Converts a name into a part of an SNS or SQS name, of at most ``most`` characters. AWS allows no dots, so they become
+    ``_``. A name that is too long, or could then collide with another, gets a hash."""
     if len(name) <= most and _PLAIN.fullmatch(name) and not _HASHED.search(name):
         return name.replace(".", "_")
     return f"{re.sub('[^A-Za-z0-9]', '_', name)[: most - 13]}-{hashlib.sha256(name.encode()).hexdigest()[:12]}"
@@ -51,7 +52,8 @@ def queue_name(place: Place) -> str:
 
 
 def statement(topic_arn: str, queue_arn: str) -> dict[str, Any]:
-    """Without this in the queue's policy, SNS confirms events and delivers none."""
+    """Returns the statement for a queue's policy that lets the SNS topic send to it. Without it, SNS confirms events and
+    delivers none."""
     return {
         "Effect": "Allow",
         "Principal": {"Service": "sns.amazonaws.com"},
@@ -77,23 +79,23 @@ def resources(topic: str, groups: Sequence[str], arn: Callable[[str, str], str])
         rights = dict.fromkeys(_READING, arn("sqs", foreign)) | age
         return [Resource("rights", f"worker of {group}", rights) for group in groups]
     topic_arn = arn("sns", topic_name(topic))
-    found = [
+    required = [
         Resource("SNS topic", topic_name(topic), dict(TOPIC)),
         Resource("rights", "relay", dict.fromkeys(("sns:Publish", "sns:GetTopicAttributes"), topic_arn)),
     ]
     for group in groups:
         name = queue_name(Place(group, topic))
         queue_arn = arn("sqs", name)
-        looking = ("sns:GetTopicAttributes", "sns:ListSubscriptionsByTopic", "sns:GetSubscriptionAttributes")
-        found += [
+        inspect_actions = ("sns:GetTopicAttributes", "sns:ListSubscriptionsByTopic", "sns:GetSubscriptionAttributes")
+        required += [
             Resource("SQS queue", name, queue_attributes(topic_arn, queue_arn)),
             Resource("SNS subscription", name, {"TopicArn": topic_arn, "Protocol": "sqs", "Endpoint": queue_arn} | RAW),
             Resource(
                 "rights",
                 f"worker of {group}",
                 dict.fromkeys((*_READING, "sqs:ListQueueTags", "sqs:TagQueue"), queue_arn)
-                | dict.fromkeys(looking, topic_arn)
+                | dict.fromkeys(inspect_actions, topic_arn)
                 | age,
             ),
         ]
-    return found
+    return required

@@ -23,7 +23,7 @@ from bothends.message import Record, RecordPosition
 __all__ = ["BYTES_MAX", "encode", "record_of"]
 
 BYTES_MAX = 262_144
-"""Bytes of bodies and attributes, of one message and of one request."""
+"""The most bytes of bodies and attributes, both in one message and in one request."""
 _PACKED = "bothends"
 _COPIED = ("ce_id", "ce_source", "ce_type", "content-type")
 _COPY_MAX = 1024
@@ -53,7 +53,7 @@ class _Attribute(msgspec.Struct, rename="pascal"):
 
 
 class _Notification(msgspec.Struct, rename="pascal"):
-    """What a subscription without raw delivery puts around a message."""
+    """The JSON envelope that SNS puts around a message if the subscription has no raw delivery."""
 
     type: Literal["Notification"]
     topic_arn: str
@@ -81,7 +81,8 @@ def _text(value: bytes) -> str | None:
 
 
 def _packed(value: bytes) -> str | dict[str, str]:
-    """Escapes of JSON would need more room than ``add`` counts."""
+    """Returns a value as text if it is safe in an SNS attribute, or else as base64. JSON escapes would need more space than the
+    outbox's ``add`` allows for."""
     if (text := _text(value)) is None or _NO_ATTRIBUTE.search(text):
         return {"base64": b64encode(value).decode()}
     return text
@@ -144,7 +145,8 @@ def _from_base64(text: str | bytes) -> bytes:
 
 
 def record_of(partition: Partition, message: Mapping[str, Any]) -> Record:
-    """Never raises for what a sender wrote: a message that is not understood arrives as it is."""
+    """Converts an SQS message into a record. It never raises because of the content: a message that is not understood is
+    delivered as it is."""
     system, body, message_id = message.get("Attributes", {}), _bytes(message.get("Body", "")), message["MessageId"]
     origin = RecordPosition(*partition, offset_of(message_id))
     attributes = {
@@ -154,8 +156,8 @@ def record_of(partition: Partition, message: Mapping[str, Any]) -> Record:
     sent_ms = int(system.get("SentTimestamp", -1))
     if _PACKED not in attributes and (inner := _unwrapped(body)) is not None:
         message_id, body, attributes = inner
-    if _PACKED in attributes and (own := _unpacked(attributes[_PACKED], body)) is not None:
-        return Record(origin, *own, sent_ms)
+    if _PACKED in attributes and (unpacked := _unpacked(attributes[_PACKED], body)) is not None:
+        return Record(origin, *unpacked, sent_ms)
     headers = _foreign_headers(attributes, body, message_id, partition.topic)
     key = headers.get("ce_partitionkey", system.get("MessageGroupId"))
     return Record(origin, None if key is None else _bytes(key), body, list(headers.items()), sent_ms)
@@ -164,13 +166,13 @@ def record_of(partition: Partition, message: Mapping[str, Any]) -> Record:
 def _unwrapped(body: bytes) -> tuple[str, bytes, dict[str, bytes]] | None:
     """Returns id, body and attributes if ``body`` is a notification of SNS."""
     try:
-        found = msgspec.json.decode(body, type=_Notification)
+        notification = msgspec.json.decode(body, type=_Notification)
         return (
-            found.message_id,
-            _bytes(found.message),
+            notification.message_id,
+            _bytes(notification.message),
             {
-                name: _from_base64(one.value) if one.type.startswith("Binary") else _bytes(one.value)
-                for name, one in found.message_attributes.items()
+                name: _from_base64(attribute.value) if attribute.type.startswith("Binary") else _bytes(attribute.value)
+                for name, attribute in notification.message_attributes.items()
             },
         )
     except _UNREADABLE:
@@ -184,7 +186,7 @@ def _unpacked(attribute: bytes, body: bytes) -> tuple[bytes | None, bytes | None
         value = _from_base64(body) if packed.body == "base64" else {"text": body, "empty": b"", "none": None}[packed.body]
     except _UNREADABLE:
         return None
-    return None if packed.key is None else _bytes(packed.key), value, [(name, _bytes(one)) for name, one in packed.headers]
+    return None if packed.key is None else _bytes(packed.key), value, [(name, _bytes(data)) for name, data in packed.headers]
 
 
 def _foreign_headers(attributes: Mapping[str, bytes], body: bytes, message_id: str, topic: str) -> dict[str, bytes]:

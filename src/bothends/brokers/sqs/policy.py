@@ -19,18 +19,19 @@ _Applies = bool | None
 
 
 class Verdict(NamedTuple):
-    """None: a statement may apply."""
+    """Whether a queue's policy allows a topic to send, and whether it denies that. None means that only AWS can tell."""
 
     allowed: _Applies
     denied: _Applies
 
 
 def judge(policy: str, topic_arn: str, queue_arn: str) -> Verdict:
-    """Never raises. Of a policy that is not understood, nothing is known."""
+    """Evaluates whether a queue's JSON policy lets the SNS topic send to it. Never raises: for a policy that it cannot parse,
+    both results are None."""
     try:
         statements = _listed(json.loads(policy or "{}").get("Statement", []))
         allowed, denied = (
-            _any(_applies(one, topic_arn, queue_arn) for one in statements if one["Effect"] == effect)
+            _any(_applies(statement, topic_arn, queue_arn) for statement in statements if statement["Effect"] == effect)
             for effect in ("Allow", "Deny")
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
@@ -39,9 +40,9 @@ def judge(policy: str, topic_arn: str, queue_arn: str) -> Verdict:
 
 
 def with_statement(policy: str, statement: Mapping[str, Any]) -> str:
-    """Returns a policy that SQS has accepted, with one more statement."""
-    found = json.loads(policy or '{"Version": "2012-10-17"}')
-    return json.dumps(found | {"Statement": [*_listed(found.get("Statement", [])), statement]})
+    """Returns the JSON ``policy`` with ``statement`` added. ``policy`` must be empty, or one that SQS has accepted."""
+    document = json.loads(policy or '{"Version": "2012-10-17"}')
+    return json.dumps(document | {"Statement": [*_listed(document.get("Statement", [])), statement]})
 
 
 def _applies(statement: Mapping[str, Any], topic_arn: str, queue_arn: str) -> _Applies:
@@ -56,9 +57,9 @@ def _applies(statement: Mapping[str, Any], topic_arn: str, queue_arn: str) -> _A
     }
     return _all(
         [
-            _element(statement, "Principal", lambda one: _is_sns(one, region), missing=False),
-            _element(statement, "Action", lambda one: _like("sqs:sendmessage", one.lower()), missing=False),
-            _element(statement, "Resource", lambda one: _is_queue(queue_arn, one), missing=None),
+            _element(statement, "Principal", lambda principal: _is_sns(principal, region), missing=False),
+            _element(statement, "Action", lambda action: _like("sqs:sendmessage", action.lower()), missing=False),
+            _element(statement, "Resource", lambda resource: _is_queue(queue_arn, resource), missing=None),
             *(
                 _condition(operator, request.get(key.lower()), _listed(values))
                 for operator, keys in statement.get("Condition", {}).items()
@@ -75,7 +76,8 @@ def _element(statement: Mapping[str, Any], name: str, matches: Callable[[Any], _
 
 
 def _is_sns(principal: Any, region: str) -> _Applies:
-    """An account as the principal means its users and roles, and no service."""
+    """Returns whether a policy's principal includes the SNS service, or None if unknown. An account as the principal covers its
+    users and roles, but no service."""
     if principal == "*" or "*" in _listed(principal.get("AWS", [])):
         return True
     services = _listed(principal.get("Service", []))
@@ -85,30 +87,34 @@ def _is_sns(principal: Any, region: str) -> _Applies:
 
 
 def _is_queue(arn: str, resource: str) -> _Applies:
-    """Older policies name a queue as ``/ACCOUNT/NAME``. AWS does not say whether that still counts."""
+    """Returns whether a policy's ``resource`` matches the queue's ARN. Returns None for the older form ``/ACCOUNT/NAME``,
+    because AWS does not say whether that still counts."""
     path = "/".join(arn.split(":")[4:])
     return None if _like(path, resource.removeprefix("/")) and "/" in resource else _like(arn, resource)
 
 
 def _condition(operator: str, actual: str | None, values: list[Any]) -> _Applies:
-    """Each known key has one value, so the operator's prefix for sets and its ``IfExists`` change nothing."""
+    """Evaluates one condition of a policy against the request's ``actual`` value, or returns None if that is not possible. Each
+    known key has one value, so the operator's set prefix and its ``IfExists`` suffix change nothing."""
     name = operator.rpartition(":")[2].removesuffix("IfExists")
     compare = _OPERATORS.get(name.replace("Not", ""))
     if actual is None or compare is None:
         return None
-    found = _any(None if "${" in str(value) else compare(actual, str(value)) for value in values)
-    return _not(found) if "Not" in name else found
+    matches = _any(None if "${" in str(value) else compare(actual, str(value)) for value in values)
+    return _not(matches) if "Not" in name else matches
 
 
 def _like(text: str, pattern: str) -> _Applies:
-    """Only ``*`` and ``?`` are wildcards. ``${`` begins a variable."""
+    """Matches ``text`` against a policy pattern, in which only ``*`` and ``?`` are wildcards. Returns None if the pattern has a
+    ``${...}`` variable."""
     return None if "${" in pattern else fnmatchcase(text, pattern.replace("[", "[[]"))
 
 
 def _arn_like(arn: str, pattern: str) -> _Applies:
-    """AWS compares the six parts one by one, and does not say what a shorter pattern means."""
-    found = _like(arn, pattern)
-    return None if found and pattern != "*" and pattern.count(":") < _ARN_COLONS else found
+    """Matches an ARN against a policy pattern. Returns None for a matching pattern of fewer than six parts, other than ``*``:
+    AWS compares the parts one by one, and does not say what a shorter pattern means."""
+    matches = _like(arn, pattern)
+    return None if matches and pattern != "*" and pattern.count(":") < _ARN_COLONS else matches
 
 
 _OPERATORS: dict[str, Callable[[str, str], _Applies]] = {
@@ -131,8 +137,8 @@ def _not(applies: _Applies) -> _Applies:
 
 
 def _any(parts: Iterable[_Applies]) -> _Applies:
-    found = set(parts)
-    return True if True in found else None if None in found else False
+    results = set(parts)
+    return True if True in results else None if None in results else False
 
 
 def _all(parts: Iterable[_Applies]) -> _Applies:

@@ -39,7 +39,7 @@ _log = logs.get("brokers")
 
 
 class SqsServer:
-    """Implements ``queue.contract.Server``."""
+    """Manages SNS topics, SQS queues and the subscriptions between them. Implements ``QueueBrokerAdmin``."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients, self._call = clients, clients.call
@@ -80,20 +80,22 @@ class SqsServer:
 
     def topic(self, name: str) -> TopicState:
         try:
-            found = self._if_there("sns.get_topic_attributes", f"topic {name!r}", TopicArn=self._topic_arn(name))
+            attributes = self._if_there("sns.get_topic_attributes", f"topic {name!r}", TopicArn=self._topic_arn(name))
         except PublishError as error:
             if error.blame is Blame.BROKER:
                 raise
             return TopicState("denied", detail=str(error))
-        return TopicState("missing", detail=f"SNS has no {self._topic_arn(name)}") if found is None else TopicState("ok", 1)
+        return (
+            TopicState("missing", detail=f"SNS has no {self._topic_arn(name)}") if attributes is None else TopicState("ok", 1)
+        )
 
     def create_topic(self, name: str) -> bool:
         if self.topic(name).state == "ok":
             return False
-        made = self._call("sns.create_topic", f"topic {name!r}", PATIENT_S, Name=topic_name(name), Attributes=layout.TOPIC)
-        if made["TopicArn"] != self._topic_arn(name):
+        created = self._call("sns.create_topic", f"topic {name!r}", PATIENT_S, Name=topic_name(name), Attributes=layout.TOPIC)
+        if created["TopicArn"] != self._topic_arn(name):
             raise ConfigError(
-                f"these credentials have made {made['TopicArn']}, and the URL names the account "
+                f"these credentials have made {created['TopicArn']}, and the URL names the account "
                 f"{self._clients.account_id()}; delete that topic, and use credentials of this account"
             )
         return True
@@ -129,14 +131,14 @@ class SqsServer:
         queue_arn = self._clients.arn("sqs", queue_name(place))
         return next(
             (
-                str(one["SubscriptionArn"])
-                for one in self._pages(
+                str(subscription["SubscriptionArn"])
+                for subscription in self._pages(
                     "sns.list_subscriptions_by_topic",
                     f"topic {place.topic!r}",
                     "Subscriptions",
                     TopicArn=self._topic_arn(place.topic),
                 )
-                if one["Endpoint"] == queue_arn and one["SubscriptionArn"].startswith("arn:")
+                if subscription["Endpoint"] == queue_arn and subscription["SubscriptionArn"].startswith("arn:")
             ),
             None,
         )
@@ -145,12 +147,14 @@ class SqsServer:
         return dict(self._call("sns.get_subscription_attributes", subscription, SubscriptionArn=subscription)["Attributes"])
 
     def state(self, place: Place) -> QueueState | None:
-        name, own = queue_name(place), queue_of(place.topic) is None
-        if (found := self._describe(name, tagged=own)) is None or _UNFINISHED in found[1]:
+        name, is_own_queue = queue_name(place), queue_of(place.topic) is None
+        if (description := self._describe(name, tagged=is_own_queue)) is None or _UNFINISHED in description[1]:
             return None
-        attributes, tags = found
+        attributes, tags = description
         risks = list[Risk]()
-        waiting = sum(int(attributes.get(f"ApproximateNumberOfMessages{kind}", 0)) for kind in ("", "NotVisible", "Delayed"))
+        waiting = sum(
+            int(attributes.get(f"ApproximateNumberOfMessages{suffix}", 0)) for suffix in ("", "NotVisible", "Delayed")
+        )
         redrive = json.loads(attributes.get("RedrivePolicy") or "{}")
         limit = redrive.get("maxReceiveCount", _RECEIVES_DEFAULT) if redrive else None
         if limit is not None:
@@ -162,7 +166,7 @@ class SqsServer:
                     "remove the queue's redrive policy",
                 )
             )
-        broken = self._broken(place, attributes, risks) if own else ""
+        broken = self._broken(place, attributes, risks) if is_own_queue else ""
         oldest_s = self._oldest_s(name, risks) if waiting else None
         owner = DatabaseId(_untagged(tags[_OWNER]), _untagged(tags.get(_OWNER_NAME, ""))) if _OWNER in tags else None
         return QueueState(
@@ -182,7 +186,7 @@ class SqsServer:
     def _broken(self, place: Place, attributes: Mapping[str, str], risks: list[Risk]) -> str:
         """Returns why SNS would confirm events that never reach the queue. Adds what is only suspect to ``risks``."""
         name, topic_arn = queue_name(place), self._topic_arn(place.topic)
-        if why := _shut_out(attributes, topic_arn, self._clients.arn("sqs", name), risks):
+        if why := _why_topic_cannot_send(attributes, topic_arn, self._clients.arn("sqs", name), risks):
             return why
         if (size := int(attributes.get("MaximumMessageSize", BYTES_MAX))) < BYTES_MAX:
             risks.append(
@@ -221,7 +225,8 @@ class SqsServer:
             return ""
 
     def _oldest_s(self, name: str, risks: list[Risk]) -> float | None:
-        """Only CloudWatch knows this age, some minutes late. A poll, which has a time limit, does not need it."""
+        """Returns the age in seconds of the queue's oldest message, from CloudWatch, which is some minutes late. If the request
+        fails, adds a risk and returns None. A poll skips the request, since it has a time limit and does not need the age."""
         if is_polling():
             return None
         now = datetime.now(UTC)
@@ -253,12 +258,12 @@ class SqsServer:
         name, topic_arn = queue_name(place), self._topic_arn(place.topic)
         queue_arn, about = self._clients.arn("sqs", name), f"queue {name!r}"
         self._call("sns.get_topic_attributes", f"topic {place.topic!r}", TopicArn=topic_arn)
-        if (found := self._describe(name)) is None:
-            found = layout.queue_attributes(topic_arn, queue_arn), {_TOPIC: place.topic, _UNFINISHED: "true"}
+        if (description := self._describe(name)) is None:
+            description = layout.queue_attributes(topic_arn, queue_arn), {_TOPIC: place.topic, _UNFINISHED: "true"}
             self._urls[name] = self._call(
-                "sqs.create_queue", about, PATIENT_S, QueueName=name, Attributes=found[0], tags=found[1]
+                "sqs.create_queue", about, PATIENT_S, QueueName=name, Attributes=description[0], tags=description[1]
             )["QueueUrl"]
-        attributes, tags = found
+        attributes, tags = description
         policy = attributes.get("Policy", "")
         verdict = judge(policy, topic_arn, queue_arn)
         if verdict.denied:
@@ -297,8 +302,12 @@ class SqsServer:
         urls = self._pages(
             "sqs.list_queues", f"group {group!r}", "QueueUrls", QueueNamePrefix=layout.group_prefix(group), MaxResults=1000
         )
-        found = {name: self._describe(name) for name in sorted(url.rpartition("/")[2] for url in urls)}
-        tagged = {name: Place(group, one[1][_TOPIC]) for name, one in found.items() if one is not None and _TOPIC in one[1]}
+        descriptions = {name: self._describe(name) for name in sorted(url.rpartition("/")[2] for url in urls)}
+        tagged = {
+            name: Place(group, description[1][_TOPIC])
+            for name, description in descriptions.items()
+            if description is not None and _TOPIC in description[1]
+        }
         return [place for name, place in tagged.items() if queue_name(place) == name]
 
     def delete(self, place: Place) -> None:
@@ -321,11 +330,12 @@ class SqsServer:
         return LeasedReader(lambda: SqsQueue(Clients(account), url, partition), taking, wake)
 
     def risks(self, topic: str | None) -> list[Risk]:
-        """What can lose events is set on queues and subscriptions, and is in their state."""
+        """Returns a risk if the SNS topic's message size limit is too low. The settings that can lose events belong to queues
+        and subscriptions, and ``state`` reports them."""
         if topic is None or queue_of(topic) is not None:
             return []
-        found = self._if_there("sns.get_topic_attributes", f"topic {topic!r}", TopicArn=self._topic_arn(topic)) or {}
-        if (size := int(found.get("Attributes", {}).get("MaximumMessageSize", BYTES_MAX))) >= BYTES_MAX:
+        answer = self._if_there("sns.get_topic_attributes", f"topic {topic!r}", TopicArn=self._topic_arn(topic)) or {}
+        if (size := int(answer.get("Attributes", {}).get("MaximumMessageSize", BYTES_MAX))) >= BYTES_MAX:
             return []
         return [size_risk(size, f"set the topic's MaximumMessageSize to {BYTES_MAX} or more")]
 
@@ -336,7 +346,7 @@ class SqsServer:
         self._clients.close()
 
 
-def _shut_out(attributes: Mapping[str, str], topic_arn: str, queue_arn: str, risks: list[Risk]) -> str:
+def _why_topic_cannot_send(attributes: Mapping[str, str], topic_arn: str, queue_arn: str, risks: list[Risk]) -> str:
     """Returns why the queue's policy or key keeps the topic from sending. Adds what only AWS can tell to ``risks``."""
     name, key = queue_arn.rpartition(":")[2], attributes.get("KmsMasterKeyId", "")
     if not attributes.get("Policy"):
@@ -374,7 +384,8 @@ def _denial(topic_arn: str) -> str:
 
 
 def _tagged(text: str) -> str:
-    """A tag may have few signs, and ``%`` is not among them."""
+    """Escapes and truncates text for use as an SQS tag. Tags allow few special characters and no ``%``, so ``+`` is the escape
+    character."""
     return quote(text, safe=" :/=@").replace("~", "%7E").replace("%", "+")[:_TAG_MAX]
 
 

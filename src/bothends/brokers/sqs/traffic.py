@@ -22,7 +22,8 @@ _EXPIRED = ("ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterVal
 
 
 def _unconfirmed(answer: Mapping[str, Any], count: int) -> dict[int, tuple[str, str]]:
-    """Returns code and text for each entry that is not among the successful ones, even if it is not among the failed."""
+    """Returns the error code and text, by index, of each entry that a batch answer does not list as successful, even if it is
+    not listed as failed either."""
     confirmed = {entry["Id"] for entry in answer.get("Successful", ())}
     failed = {entry["Id"]: (entry.get("Code", ""), entry.get("Message", "")) for entry in answer.get("Failed", ())}
     return {
@@ -33,7 +34,7 @@ def _unconfirmed(answer: Mapping[str, Any], count: int) -> dict[int, tuple[str, 
 
 
 class SnsSender:
-    """Implements ``queue.contract.Sender``."""
+    """Publishes batches of messages to SNS topics. Implements ``TopicSender``."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
@@ -55,7 +56,8 @@ class SnsSender:
         return {index: error_of(about, *why) for index, why in _unconfirmed(answer, len(messages)).items()}
 
     def _one_by_one(self, topic: str, messages: Sequence[Any]) -> dict[int, PublishError]:
-        """Finds the entry for which SNS has refused a whole request, so that no other event is blamed."""
+        """Sends the messages separately after SNS has refused a whole batch, so that only the faulty one is blamed. Returns the
+        errors by index."""
         errors = {}
         for index, message in enumerate(messages):
             try:
@@ -72,7 +74,8 @@ class SnsSender:
 
 
 class SqsQueue:
-    """Implements ``queue.contract.Queue``. Each request names the lease, so the queue's visibility timeout does not count."""
+    """Receives and deletes the messages of one SQS queue. Implements ``LeasedQueueClient``. Each request sets the lease, so the
+    queue's own visibility timeout does not apply."""
 
     def __init__(self, clients: Clients, url: str, partition: Partition) -> None:
         self._clients, self._url, self._partition = clients, url, partition
@@ -113,7 +116,8 @@ class SqsQueue:
             raise unavailable(f"{self._about}: {len(failed)} messages were not given back")
 
     def _batch(self, action: str, tickets: Sequence[Ticket], **more: int) -> tuple[list[Ticket], list[Ticket]]:
-        """Returns the tickets that have expired, and those that have failed for now."""
+        """Runs an SQS batch action on these receipt handles. Returns those that have expired, and those that have failed
+        temporarily."""
         answer = self._clients.call(
             action,
             self._about,
@@ -123,7 +127,10 @@ class SqsQueue:
         )
         expired, failed = list[Ticket](), list[Ticket]()
         for index, (code, _) in _unconfirmed(answer, len(tickets)).items():
-            (expired if code.endswith(_EXPIRED) else failed).append(tickets[index])
+            if code.endswith(_EXPIRED):
+                expired.append(tickets[index])
+            else:
+                failed.append(tickets[index])
         return expired, failed
 
     def close(self) -> None:
