@@ -16,12 +16,12 @@ __all__ = ["CASE_MARK", "Case", "case", "cases_in"]
 C = TypeVar("C", bound=Callable[..., Sequence[object] | Awaitable[Sequence[object]]])
 
 CASE_MARK = "__bothends_case__"
-"""The attribute that ``case`` sets on a function."""
+"""The name of the attribute that the ``case`` decorator sets on a function."""
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A marked function with its options."""
+    """A function that is decorated with ``@case``, and the options given to the decorator."""
 
     name: str
     function: Callable[..., Sequence[object] | Awaitable[Sequence[object]]]
@@ -74,11 +74,11 @@ def _mark(fn: Any, invariant: Callable[[Any], object] | None, calls: Any, loop: 
 
 
 def cases_in(modules: Iterable[ModuleType]) -> list[Case]:
-    """Returns the cases in these modules, each once, in order of definition."""
-    found: dict[int, Case] = {}
+    """Returns the ``@case`` functions that these modules hold, without duplicates, in order of definition."""
+    cases: dict[int, Case] = {}
     for module in modules:
         for value in vars(module).values():
             marked = getattr(value, "__dict__", {}).get(CASE_MARK) if callable(value) else None
             if isinstance(marked, Case):
-                found[id(value)] = marked
-    return list(found.values())
+                cases[id(value)] = marked
+    return list(cases.values())

@@ -1,4 +1,4 @@
-"""Finds what ``bothends check`` names: the cases of an application, or code with its calls."""
+"""Resolves the target of ``bothends check``: the cases of an application, or a function with its sample calls."""
 
 from __future__ import annotations
 
@@ -33,20 +33,25 @@ _AS_ARGUMENT = "name Class.method, and give the instance as the first argument o
 
 
 class Named(NamedTuple):
+    """The code that a ``module:name`` argument refers to, and the module that was imported to find it."""
+
     code: Any
     module: ModuleType
 
 
 class Names:
-    """Finds code by names such as ``module:Class.method`` and ``module:create_app().cli``. A factory is called once, however
-    many names have it. That call is not guarded, so what looks like the work itself is refused before it runs. All methods
-    raise ConfigError."""
+    """Resolves command-line names such as ``module:Class.method`` and ``module:create_app().cli`` to the code to check.
+
+    A factory is called once, however many names contain it. That call is not guarded, so a call that looks like the real work
+    is refused before it runs. All methods raise ConfigError.
+    """
 
     def __init__(self) -> None:
         self._made: dict[tuple[ModuleType, str], object] = {}
 
     def code(self, name: str, calls: Sequence[str] = ()) -> Named | None:
-        """Returns None if the name is that of an application with services. ``calls`` are the texts of ``--call``."""
+        """Imports and returns the code that ``name`` refers to, or None if it names an application with services. ``calls`` are
+        the texts of ``--call``."""
         place, _, attribute = name.partition(":")
         if not attribute:
             return None
@@ -54,11 +59,12 @@ class Names:
         if module.__name__.rpartition(".")[2] == "manage" and has_django() and not hasattr(module, attribute.partition(".")[0]):
             return _management_command(attribute)
         tree = _tree(name)
-        found = self._application(tree, module, calls) if isinstance(tree, ast.Call) else self._value(tree, module)
-        return Named(found, module) if is_code(found) and not isinstance(found, Service) else None
+        target = self._application(tree, module, calls) if isinstance(tree, ast.Call) else self._value(tree, module)
+        return Named(target, module) if is_code(target) and not isinstance(target, Service) else None
 
     def caller(self, named: Named, calls: Sequence[str], user: str | None, within: str | None) -> Caller:
-        """``calls`` are the texts of ``--call``."""
+        """Builds the object that calls the target with the sample ``calls`` (the texts of ``--call``). ``user`` and ``within``
+        are the values of ``--user`` and ``--within``."""
         module = named.module
         homes = [module.__name__]
         context = None
@@ -66,7 +72,7 @@ class Names:
             context, home = self._context(within)
             homes.append(home.__name__)
         with explaining("importing what --call names"):
-            samples = [_words(one) if is_command(named.code) else parsed(one, user, module) for one in calls]
+            samples = [_words(text) if is_command(named.code) else parsed(text, user, module) for text in calls]
         with explaining("importing the views"):
             caller = caller_of(named.code, samples)
         caller.named_modules = homes
@@ -74,13 +80,18 @@ class Names:
         return caller
 
     def afterwards(self, name: str, caller: Caller) -> Callable[[], object]:
-        """Returns the function of ``--then``, which runs in the context of the calls."""
+        """Resolves the name given to ``--then``, and returns that function wrapped to run in the same context as the checked
+        calls."""
         if (named := self.code(name)) is None:
             raise ConfigError(f"--then {name} is no function; write module:function")
         return caller.in_context(plain_function(named.code))
 
     def _context(self, name: str) -> tuple[Caller, ModuleType]:
-        """The last call in the name is made anew for each attempt, and its arguments are like those of ``--call``."""
+        """Resolves the name given to ``--within``. Returns a caller that creates the context manager, and the module of the
+        name.
+
+        The last call in the name is repeated for each attempt, and its arguments are parsed like those of ``--call``.
+        """
         place, _, attribute = name.partition(":")
         wrong = f"--within {name} is no function; write module:function, as in 'main:app.app_context()'"
         if not attribute:
@@ -91,7 +102,8 @@ class Names:
         if not callable(self._value(path, module)):
             raise ConfigError(wrong)
 
-        def make(*positional: object, **named: object) -> object:  # the check replaces connections, as in session.begin()
+        # The name is resolved again for each call, because the check replaces connections, as in session.begin().
+        def make(*positional: object, **named: object) -> object:
             return self._value(path, module)(*positional, **named)
 
         arguments = [*tree.args, *tree.keywords] if isinstance(tree, ast.Call) else []
@@ -99,21 +111,22 @@ class Names:
         return maker, module
 
     def _application(self, call: ast.Call, module: ModuleType, calls: Sequence[str]) -> object:
-        """Only the name of an application ends with a call."""
-        has_requests = any(isinstance(sample_of(one), Request) for one in calls)
+        """Calls the application factory that a target name ends with, as in ``create_app()``. Raises ConfigError if no sample
+        call is an HTTP request or the callable is a view, since the call would then do real work."""
+        has_requests = any(isinstance(sample_of(text), Request) for text in calls)
         if not has_requests or is_view(factory := self._value(call.func, module)):
             raise ConfigError(
                 f"{ast.unparse(call)} would really run, outside the check; name {ast.unparse(call.func)} without parentheses, "
                 f"and give any arguments with --call. If it makes an application, give a request: --call 'POST /pay'"
             )
-        return self._product(factory, call, module)
+        return self._call_factory(factory, call, module)
 
-    def _product(self, factory: Any, call: ast.Call, module: ModuleType) -> object:
+    def _call_factory(self, factory: Any, call: ast.Call, module: ModuleType) -> object:
         text = ast.unparse(call)
         if (module, text) not in self._made:
-            given = _literals(call)
+            arguments = _literals(call)
             with explaining(text):
-                self._made[module, text] = factory(*given.positional, **given.named)
+                self._made[module, text] = factory(*arguments.positional, **arguments.named)
         if is_model(type(self._made[module, text])):
             raise ConfigError(f"{text} is a row, which each attempt must read anew from the check's copy; {_AS_ARGUMENT}")
         return self._made[module, text]
@@ -123,16 +136,16 @@ class Names:
         if isinstance(node, ast.Call):
             if inspect.ismethod(factory := self._value(node.func, module)):  # such as Order.objects.create
                 raise ConfigError(f"{text} would really run, outside the check; {_AS_ARGUMENT}")
-            return self._product(factory, node, module)
+            return self._call_factory(factory, node, module)
         if not isinstance(node, ast.Attribute | ast.Name):
             raise ConfigError(f"{text} is no name; write module:function, module:Class.method or 'module:create_app()'")
         owner = self._value(node.value, module) if isinstance(node, ast.Attribute) else module
         name = node.attr if isinstance(node, ast.Attribute) else node.id
-        if (found := getattr(owner, name, None)) is None:
-            there = ", ".join(_names_in(owner if isinstance(owner, type) else module)) or "none"
+        if (value := getattr(owner, name, None)) is None:
+            available = ", ".join(_names_in(owner if isinstance(owner, type) else module)) or "none"
             place = owner.__name__ if isinstance(owner, type) else "it"
-            raise ConfigError(f"{module.__name__} has no Service or function named {text!r}; {place} has {there}")
-        return method_of(owner, name) if isinstance(owner, type) else found
+            raise ConfigError(f"{module.__name__} has no Service or function named {text!r}; {place} has {available}")
+        return method_of(owner, name) if isinstance(owner, type) else value
 
 
 def _tree(name: str) -> ast.expr:
@@ -144,7 +157,7 @@ def _tree(name: str) -> ast.expr:
 
 def _literals(call: ast.Call) -> Arguments:
     try:
-        named = {str(one.arg): ast.literal_eval(one.value) for one in call.keywords}
+        named = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
         return Arguments(tuple(map(ast.literal_eval, call.args)), named)
     except (TypeError, ValueError) as error:
         wrong = f"the arguments of {ast.unparse(call)} are no literals"
@@ -163,8 +176,8 @@ def _management_command(name: str) -> Named:
 
     commands = get_commands()
     if name not in commands:
-        own = ", ".join(one for one, app in sorted(commands.items()) if not app.startswith("django."))
-        raise ConfigError(f"manage.py has no command {name!r}; the installed apps have {own or 'none'}")
+        app_commands = ", ".join(command for command, app in sorted(commands.items()) if not app.startswith("django."))
+        raise ConfigError(f"manage.py has no command {name!r}; the installed apps have {app_commands or 'none'}")
     module = module_named(f"{commands[name]}.management.commands.{name}", f"the command {name}")
     return Named(module.Command, module)
 
@@ -195,14 +208,14 @@ def cases_of(app: str, services: Sequence[Service]) -> list[Case]:
     if hasattr(sys.modules[name], "__path__") and importlib.util.find_spec(f"{name}.cases") is not None:
         modules.append(importlib.import_module(f"{name}.cases"))
     framework = framework_of(services)
-    found = cases_in(modules + (framework.modules() if framework else []))
-    if not found and not any(one.saga for service in services for one in service.consumers.values()):
+    cases = cases_in(modules + (framework.modules() if framework else []))
+    if not cases and not any(consumer.saga for service in services for consumer in service.consumers.values()):
         where = "cases.py of an installed app" if framework else f"{name} or in a module of its include"
         raise ConfigError(
             f"{app} has no case to check; write a function that is given a session for the start state and returns the "
             f"events, under @bothends.explorer.case, in {where}"
         )
-    return found
+    return cases
 
 
 def check(
@@ -221,21 +234,21 @@ def check(
     prune: bool = False,
 ) -> Iterator[Report]:
     """Explores each case, and yields a report for each, with the case's name."""
-    for one in cases:
+    for case in cases:
         yield explore(
             services,
-            start=one.function,
-            invariant=one.invariant,
+            start=case.function,
+            invariant=case.invariant,
             depth=depth,
             budget=budget,
             seed=seed,
             ignore=ignore,
             rehearse=rehearse,
             database=database,
-            name=one.name,
-            modules=[app.partition(":")[0], one.module],
-            calls=one.calls,
-            loop=one.loop,
+            name=case.name,
+            modules=[app.partition(":")[0], case.module],
+            calls=case.calls,
+            loop=case.loop,
             baseline=baseline,
             accept=accept,
             prune=prune,

@@ -121,7 +121,7 @@ def explore(
             if isinstance(service, Service) or not is_code(service):
                 services = [service] if isinstance(service, Service) else list(cast("Sequence[Service]", service))
                 simulation = _of_services(services, events, start, database, OwnCode.of(calls, loop), scratch_file)
-            elif any(one is not None for one in (start, database, calls, loop)):
+            elif any(argument is not None for argument in (start, database, calls, loop)):
                 raise ConfigError(
                     "a function starts from the database that it connects to: leave out start=, database=, calls= "
                     "and loop=, and add its rows beforehand"
@@ -144,7 +144,7 @@ def explore(
 
 
 def _name_of(service: object) -> str:
-    """Returns what to call a service or a function that could not be looked at."""
+    """Returns the report's name for a service or function whose exploration ended before it could start."""
     first = service[0] if isinstance(service, Sequence) else service
     return str(getattr(first, "__name__", None) or getattr(first, "name", type(first).__name__))
 
@@ -153,7 +153,7 @@ def _search(
     simulation: Simulation, name: str | None, depth: int, budget: int, options: BaselineOptions, repeat_is_new: bool
 ) -> Report:
     with _opened(simulation):
-        consumers = {one.name: one for service in simulation.services for one in service.consumers.values()}
+        consumers = {consumer.name: consumer for service in simulation.services for consumer in service.consumers.values()}
         own_name = simulation.own.name if simulation.project and simulation.own else simulation.services[0].name
         search = Search(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
         return search.report(name or own_name)
@@ -182,19 +182,19 @@ def _of_services(
     own: OwnCode | None,
     scratch_file: Callable[[], str],
 ) -> Simulation:
-    for included in dict.fromkeys(module for one in services for module in one.include):
+    for included in dict.fromkeys(module for service in services for module in service.include):
         importlib.import_module(included)
-    if own is None and not any(consumer.handlers for one in services for consumer in one.consumers.values()):
+    if own is None and not any(consumer.handlers for service in services for consumer in service.consumers.values()):
         raise ConfigError(
             "explore() needs a service with a handler; are its modules named in include=? For other code, pass calls= or loop="
         )
 
     def prepare(session: Any, opened: ExploredDatabase) -> None:
         more = simulation.call(start, session) if start is not None else None
-        jobs = [(one, job_of(services, one)) for one in (*(more or ()), *events)]
+        jobs = [(item, job_of(services, item)) for item in (*(more or ()), *events)]
         simulation.jobs += {job.name: job for _, job in jobs if job is not None}.values()
-        given = [one for one, job in jobs if job is None]
-        opened.publish(session, services, given if own is None else own.take(given))
+        messages = [item for item, job in jobs if job is None]
+        opened.publish(session, services, messages if own is None else own.take(messages))
 
     url = database or own_url(services)
     framework = framework_of(services)
@@ -217,7 +217,8 @@ def _of_function(
     scratch_file: Callable[[], str],
     rehearsal: Rehearsal,
 ) -> Simulation:
-    """Finds out which database the function uses, by a first run that ends where it connects."""
+    """Builds the simulation for a plain function. A trial run, which stops where the function connects, finds the database to
+    copy."""
     caller = caller_of(function, calls)
     project = Project(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
     scout = Simulation(
@@ -236,8 +237,10 @@ def _of_function(
     rehearsal.before(lambda: _scout(scout))
     with KERNEL.exempt():
         url = project.read_database()
-    refused = [one for one in scout.guard.attempts if one.text.startswith("a call ")]  # databases get stand-ins only now
-    refused += [one for one in scout.guard.attempts if one.action is Action.LASTS]
+    refused = [
+        attempt for attempt in scout.guard.attempts if attempt.text.startswith("a call ")
+    ]  # databases get stand-ins only now
+    refused += [attempt for attempt in scout.guard.attempts if attempt.action is Action.LASTS]
     simulation = replace(scout, url=url or scratch_file(), modules=project.module_names(), refused_before=refused)
     project.scene = simulation
     return simulation

@@ -13,7 +13,7 @@ from bothends.testing.stand_ins import Effect
 
 __all__ = ["Candidate", "pairs", "singles"]
 
-_TELLING = {
+_RANKS = {
     Kind.COMMIT: 0,
     Kind.CALL: 0,
     Kind.ACK: 1,
@@ -27,24 +27,29 @@ _TELLING = {
 
 
 class Candidate(NamedTuple):
+    """A fault to try, and the ``number`` of the boundary at which it is injected."""
+
     number: int
     fault: Fault
 
 
 def singles(boundaries: Sequence[Boundary], lossy: Set[str], versions: Set[tuple[str, str]] = frozenset()) -> list[Candidate]:
-    """Returns every single fault of a run, the most informative first. ``lossy`` are consumers that acknowledge before they
-    handle a message; ``versions`` are (consumer, message) that later versions can overtake."""
-    found: list[tuple[int, int, Candidate]] = []
-    timed = {(b.consumer, one) for b in boundaries if b.users and touches_timer(b.text) for one in b.message.split(" + ")}
+    """Returns every single fault that can be injected into a run, the most informative first. ``lossy`` are consumers that
+    acknowledge before they handle a message; ``versions`` are the (consumer, message) pairs that later versions can
+    overtake."""
+    ranked: list[tuple[int, int, Candidate]] = []
+    timed = {
+        (b.consumer, message) for b in boundaries if b.users and touches_timer(b.text) for message in b.message.split(" + ")
+    }
     for boundary in boundaries:
         if boundary.consumer not in lossy and boundary.message != AFTERWARDS:
             is_version = boundary.kind is Kind.DELIVER and (boundary.consumer, boundary.message) in versions
             for fault in (*_faults(boundary), *([Fault.OVERTAKEN] if is_version else [])):
-                found.append((_rank(boundary), boundary.number, Candidate(boundary.number, fault)))
+                ranked.append((_rank(boundary), boundary.number, Candidate(boundary.number, fault)))
             if boundary.kind in GETS and (boundary.consumer, boundary.message) in timed:
-                found.append((_rank(boundary), boundary.number, Candidate(boundary.number, Fault.FIRES_FIRST)))
-    found.sort(key=lambda one: one[:2])
-    return [candidate for _, _, candidate in found]
+                ranked.append((_rank(boundary), boundary.number, Candidate(boundary.number, Fault.FIRES_FIRST)))
+    ranked.sort(key=lambda entry: entry[:2])
+    return [candidate for _, _, candidate in ranked]
 
 
 def _faults(boundary: Boundary) -> Iterator[Fault]:
@@ -60,26 +65,29 @@ def _faults(boundary: Boundary) -> Iterator[Fault]:
     is_request = boundary.call is not None and boundary.call.scope and boundary.durable
     if is_request:
         yield Fault.STATUS_504
-    if boundary.call is not None and boundary.call.effect is Effect.FILE:  # no answer gets lost, and a full disk can delete
-        yield from () if boundary.call.name == "file.delete" else (Fault.FAILS,)
+    # A file operation has no answer that could get lost, and deleting works on a full disk too.
+    if boundary.call is not None and boundary.call.effect is Effect.FILE:
+        if boundary.call.name != "file.delete":
+            yield Fault.FAILS
         return
     for fault in FAULTS[boundary.kind]:
         if boundary.kind is not Kind.SQL or boundary.users:
             yield fault
-    if is_request:  # HTTP clients report these otherwise than a lost connection, so code can overlook them alone
+    # HTTP clients report these faults differently from a lost connection, so code may handle that and overlook these.
+    if is_request:
         yield from (Fault.TIMES_OUT, Fault.STATUS_503)
 
 
 def _rank(boundary: Boundary) -> int:
-    rank = _TELLING.get(boundary.kind, 3 if boundary.users else 4 if boundary.durable else 5)
+    rank = _RANKS.get(boundary.kind, 3 if boundary.users else 4 if boundary.durable else 5)
     return rank * 2 + (boundary.process == RELAY or not boundary.consumer)
 
 
 def pairs(first: Candidate, boundaries: Sequence[Boundary], lossy: Set[str]) -> list[Candidate]:
-    """Returns second faults after ``first``, by the boundaries of its run. Of crashes without a durable change between
-    them, only one is tried."""
+    """Returns the second faults to try after the fault ``first``, given the ``boundaries`` of the run with that fault. Of
+    crashes without a durable change between them, only one is tried."""
     later = [b for b in boundaries if b.number > first.number]
-    found: list[Candidate] = []
+    candidates: list[Candidate] = []
     fresh = True
     for candidate in singles(later, lossy):
         boundary = boundaries[candidate.number]
@@ -87,5 +95,5 @@ def pairs(first: Candidate, boundaries: Sequence[Boundary], lossy: Set[str]) -> 
             if not (fresh and boundary.consumer):
                 continue
             fresh = False
-        found.append(candidate)
-    return found
+        candidates.append(candidate)
+    return candidates

@@ -26,10 +26,11 @@ from bothends.testing.guard import Where, is_users
 __all__ = ["Progress", "current", "shown_on"]
 
 QUIET_S = 1.0
-"""Seconds for which a check is neither shown nor sampled."""
+"""Seconds from the start of a check until its progress is first shown and sampled."""
 TICK_S = 0.1
 FIRST_LINE_S, LINES_APART_MAX_S = 15.0, 120.0
-"""Without a terminal, each line comes after twice the time of the one before, up to this distance."""
+"""Without a terminal: seconds until the first progress line, and the largest interval between lines. The interval doubles each
+time."""
 SAMPLES_MIN = 40
 _FRAMES_MAX = 200
 _CALLS_MAX = 1_000
@@ -42,12 +43,12 @@ _shown: ContextVar[Progress | None] = ContextVar("bothends_progress", default=No
 
 
 class Call(NamedTuple):
-    """What a thread does at one moment."""
+    """A profiling sample: what one thread is executing at one moment."""
 
     where: Where | None
     """The innermost line of the user's code."""
     modules: tuple[str, ...]
-    """The libraries' modules within that line, from the innermost."""
+    """The library modules that this line has called into, from the innermost."""
     function: str
     """The innermost function of a library, if there is one."""
 
@@ -58,7 +59,8 @@ class Call(NamedTuple):
 
 
 def call_in(innermost: FrameType) -> Call | None:
-    """Returns None if the thread waits, or does the check's own work."""
+    """Returns a sample of what the thread with the ``innermost`` frame is executing, or None if it waits or does the check's
+    own work."""
     frame: FrameType | None = innermost
     modules: dict[str, None] = {}
     for _ in range(_FRAMES_MAX):
@@ -78,7 +80,8 @@ def call_in(innermost: FrameType) -> Call | None:
 
 
 class Progress:
-    """The search sets ``runs``, and ``expected``, the smallest number of runs that it will take."""
+    """Prints the progress of a check, and names a call that takes most of its time. The search sets ``runs``, and ``expected``,
+    the smallest number of runs that it will take."""
 
     def __init__(self, name: str = "", stream: TextIO | None = None) -> None:
         self.runs = 0
@@ -103,7 +106,8 @@ class Progress:
             self._say(text)
 
     def add_sample(self, calls: set[Call]) -> None:
-        """Counts what the threads do at one moment, and names a call that has more than half of all samples."""
+        """Adds one profiling sample of all threads. The first call that appears in more than half of all samples is reported to
+        the user."""
         self._samples += 1
         self._calls.update(call for call in calls if call in self._calls or len(self._calls) < _CALLS_MAX)
         if self._samples < SAMPLES_MIN or self.has_named_a_call:
@@ -145,7 +149,7 @@ def _describe(call: Call) -> str:
 
 
 def current() -> Progress:
-    """Returns the progress that is shown, or one that nobody sees."""
+    """Returns the progress display of the current check, or a silent one if no progress is shown."""
     return _shown.get() or Progress()
 
 
@@ -155,8 +159,8 @@ def shown_on(stream: TextIO, name: str) -> Iterator[None]:
     progress = Progress(name, stream)
     going_on = threading.Lock()  # the simulation changes how an Event waits
     going_on.acquire()
-    bystanders = set(sys._current_frames()) - {threading.get_ident()}
-    thread = threading.Thread(target=_follow, args=(progress, going_on, bystanders), name="bothends-progress", daemon=True)
+    other_threads = set(sys._current_frames()) - {threading.get_ident()}
+    thread = threading.Thread(target=_follow, args=(progress, going_on, other_threads), name="bothends-progress", daemon=True)
     thread.start()
     token = _shown.set(progress)
     try:
@@ -168,17 +172,18 @@ def shown_on(stream: TextIO, name: str) -> Iterator[None]:
         progress.clear()
 
 
-def _follow(progress: Progress, going_on: threading.Lock, bystanders: set[int]) -> None:
+def _follow(progress: Progress, going_on: threading.Lock, other_threads: set[int]) -> None:
     begun_s = perf_counter()
     wait_s = QUIET_S
     while not going_on.acquire(timeout=wait_s):
         wait_s = TICK_S
         progress.show(perf_counter() - begun_s)
         if progress.runs and not progress.has_named_a_call:
-            progress.add_sample(_sample_calls(bystanders))
+            progress.add_sample(_sample_calls(other_threads))
 
 
-def _sample_calls(bystanders: set[int]) -> set[Call]:
-    """Keeps no frame, since that would keep the code's objects alive."""
-    calls = (call_in(frame) for thread, frame in sys._current_frames().items() if thread not in bystanders)
+def _sample_calls(other_threads: set[int]) -> set[Call]:
+    """Samples what each thread is executing, except for ``other_threads``. No frame is kept, since that would keep the checked
+    code's objects alive."""
+    calls = (call_in(frame) for thread, frame in sys._current_frames().items() if thread not in other_threads)
     return {call for call in calls if call is not None}

@@ -20,9 +20,10 @@ __all__ = ["Survives", "survives_every_crash"]
 Survives: TypeAlias = "Callable[..., Report]"
 
 _STALE = "bothends: stale"
-"""The name of a test's property. It reaches the summary from another process too."""
+"""The name of the test property that lists a stale harm. Properties reach the terminal summary from other processes too."""
 _PYTHON_ONLY = "bothends: Python only"
-"""Likewise, with the reason why a rehearsal has not guarded the test. A test that passes prints no report."""
+"""The name of the test property that says why no rehearsal guarded the test. It is needed because a test that passes prints no
+report."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -75,7 +76,7 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
     """
     marker = request.node.get_closest_marker("explore")
     marked = dict(marker.kwargs) if marker is not None else {}
-    baselines = (one.kwargs["baseline"] for one in request.node.iter_markers("explore") if "baseline" in one.kwargs)
+    baselines = (mark.kwargs["baseline"] for mark in request.node.iter_markers("explore") if "baseline" in mark.kwargs)
     marked["baseline"] = next(baselines, None)
     numbers = count(1)
 
@@ -101,12 +102,14 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
 
 
 def _name_check(test: str, number: int) -> str:
-    """Returns a name that no other check has. Two of one name would find each other's entries stale."""
+    """Returns a unique name for check ``number`` of a test. Two checks with the same name would find each other's baseline
+    entries stale."""
     return test if number == 1 else f"{test} #{number}"
 
 
 def _baseline_options(config: pytest.Config, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Takes ``accept`` and ``prune`` from the command line only: a test that accepted its own findings could never fail."""
+    """Returns the baseline arguments for ``explore``. ``accept`` and ``prune`` come from the command line only: a test that
+    accepted its own findings could never fail."""
     from bothends.errors import ConfigError
 
     if options.get("accept") or options.get("prune"):

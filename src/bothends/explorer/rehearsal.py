@@ -48,20 +48,21 @@ _PR_SET_PDEATHSIG = 1
 
 
 class RehearsalRefused(Exception):
-    """The kernel has refused something, so the code must not run without it."""
+    """Raised if the kernel sandbox refused an action in a rehearsal, so that the code must not run without the sandbox."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Result:
-    """The last message of a rehearsal."""
+    """The result that the forked rehearsal process sends to its parent at the end."""
 
     course: tuple[int, ...] = ()
     failure: str = ""
-    """Why it does not show what the code would do."""
+    """Why the rehearsal does not show what the code would do. Empty if it does."""
 
 
 class Rehearsal:
-    """The rehearsals of one exploration. There are none unless ``is_wanted``, or if the kernel guards this process itself."""
+    """Runs an exploration's work in a sandboxed child process first, before it runs in this process. Nothing is rehearsed
+    unless ``is_wanted``, or if the kernel already guards this process."""
 
     def __init__(self, *, is_wanted: bool) -> None:
         self._is_wanted = is_wanted and bool(KERNEL.reason)
@@ -69,7 +70,8 @@ class Rehearsal:
         self._attempts: dict[Attempt, None] = {}
 
     def before(self, work: Callable[[], T]) -> T:
-        """Rehearses ``work``, and then does it. Raises RehearsalRefused instead."""
+        """Runs ``work`` in a sandboxed child process, then in this process, and returns the second result. Raises
+        SandboxRehearsalRefused instead of the second run if the sandbox refused something."""
         if not self._is_wanted:
             return work()
         rehearsed = _rehearse(work, self._attempts)
@@ -82,8 +84,8 @@ class Rehearsal:
 
     def with_guard(self, report: Report) -> Report:
         """Returns the report with the guard that was in force, and with what the kernel has refused since it was made."""
-        told = {reason.story[-1].text for reason in report.unchecked if reason.story}
-        if late := {one.text: as_reason(one) for one in KERNEL.take_late() if one.text not in told}:
+        reported = {reason.story[-1].text for reason in report.unchecked if reason.story}
+        if late := {attempt.text: as_reason(attempt) for attempt in KERNEL.take_late() if attempt.text not in reported}:
             report = replace(report, unchecked=(*report.unchecked, *late.values())[:FINDINGS_MAX], stale=())
         return replace(report, guard="python" if self._failure else "kernel", guard_reason=self._failure)
 
@@ -107,7 +109,8 @@ def _course_of(result: object) -> tuple[int, ...]:
 
 
 def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Result:
-    """Adds what the kernel refuses to ``attempts``."""
+    """Runs ``work`` in a forked process under the kernel sandbox, and returns the outcome. Actions that the kernel refuses are
+    added to ``attempts``."""
     try:
         seccomp.check_platform()
     except seccomp.Unavailable as error:
@@ -125,13 +128,15 @@ def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Res
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of threads, since Python 3.12
             child = os.fork()
         if child == 0:
-            _be_child(work, parent, pipe, sender)
+            _run_child(work, parent, pipe, sender)
         try:
             sender.close()
             result = _listen(receiver, limit_s, attempts)
         finally:
             _end(child, receiver)
-        attempts |= dict.fromkeys(one.as_attempt() for one in read_refusals(pipe[0]))  # of a hung child, or of finalizers
+        attempts |= dict.fromkeys(
+            refusal.as_attempt() for refusal in read_refusals(pipe[0])
+        )  # of a hung child, or of finalizers
     return result
 
 
@@ -163,7 +168,8 @@ def _end(child: int, receiver: Connection) -> None:
 
 @contextmanager
 def _keeping_offsets() -> Iterator[None]:
-    """Takes back the child's reading of open files, whose positions both processes share."""
+    """Restores the positions of files that are open for reading after the block. A forked child shares them, and moves them by
+    reading."""
     offsets = {}
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         with suppress(OSError):  # it is closed again
@@ -180,8 +186,9 @@ def _keeping_offsets() -> Iterator[None]:
 # The child
 
 
-def _be_child(work: Callable[[], object], parent: int, pipe: tuple[int, int], sender: Connection) -> NoReturn:
-    """Exits without any clean-up, which would end the caller's connections and fixtures."""
+def _run_child(work: Callable[[], object], parent: int, pipe: tuple[int, int], sender: Connection) -> NoReturn:
+    """Runs ``work`` in the forked child under the kernel sandbox, and sends the result to the parent. It exits without any
+    clean-up, which would end the parent's connections and fixtures."""
     try:
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
         if os.getppid() == parent:
@@ -203,7 +210,7 @@ def _perform(work: Callable[[], object]) -> _Result:
 
 
 def _leave_terminal() -> None:
-    """Leaves output, debuggers and coverage to the caller's process."""
+    """Turns off output, debuggers and coverage tracing in the forked child, since they belong to the parent process."""
     nowhere = open(os.devnull, "r+")  # noqa: SIM115  (until the process exits)
     for descriptor in range(3):
         os.dup2(nowhere.fileno(), descriptor)
@@ -216,7 +223,8 @@ def _leave_terminal() -> None:
 
 
 def _reset_pools() -> None:
-    """Makes thread pools start new threads. They would count on the idle ones, which a fork leaves behind."""
+    """Makes the thread pools in the forked child start new threads. They would otherwise rely on their idle threads, which do
+    not survive a fork."""
     for pool in gc.get_objects():
         if issubclass(type(pool), ThreadPoolExecutor):
             pool._threads = set()
@@ -226,17 +234,18 @@ def _reset_pools() -> None:
 
 @contextmanager
 def _removing_new_folders() -> Iterator[None]:
-    """A case may make folders, and must be able to make them again in the caller's process."""
-    made: list[str] = []
+    """Removes the empty folders that were created within the block. A case may create folders, and must be able to create them
+    again in the parent process."""
+    created: list[str] = []
 
     def hear(event: str, arguments: tuple[str, ...]) -> None:
         if event == "os.mkdir" and not os.path.lexists(arguments[0]):
-            made.append(os.path.abspath(arguments[0]))
+            created.append(os.path.abspath(arguments[0]))
 
     sys.addaudithook(hear)
     try:
         yield
     finally:
-        for folder in reversed(made):
+        for folder in reversed(created):
             with suppress(OSError):  # it was refused, is gone, or has bytecode in it
                 os.rmdir(folder)

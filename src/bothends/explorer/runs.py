@@ -53,7 +53,7 @@ _RESTART_S = 4.0
 
 
 class Setting(Scene, Protocol):
-    """What all runs of a simulation share."""
+    """The parts of a simulation that all of its runs share: the services, the database, the user's code and its memory."""
 
     services: Sequence[Service]
     jobs: list[Consumer]
@@ -74,12 +74,13 @@ class Setting(Scene, Protocol):
 
 
 class Moot(BaseException):
-    """The run has been given up."""
+    """Raised to abandon a simulated run without a result, as when two messages cannot run concurrently."""
 
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """The state of a run after the relay's first pass, when only the database and the broker hold data."""
+    """A checkpoint of a run after the relay's first pass, when only the database and the broker hold data. Later runs can
+    resume from it."""
 
     recording: Recording
     log: ExploredLog
@@ -90,7 +91,7 @@ class Published:
 
 
 class Run:
-    """The processes of one run and their crashes."""
+    """One simulated run: it lets the relay and the worker take steps, and restarts them after injected crashes."""
 
     def __init__(
         self,
@@ -146,7 +147,8 @@ class Run:
             )
 
     def play(self, published: Callable[[Run], None] | None) -> None:
-        """Runs until no work is left. Calls ``published`` after the relay's first pass. Raises Runaway and Moot."""
+        """Runs relay and worker until no work is left. Calls ``published`` after the relay's first pass. Raises EndlessRun and
+        RunAbandoned."""
         self._settle(published)
         plan = self.recording.plan
         then = self._simulation.then
@@ -155,7 +157,8 @@ class Run:
         if then is None:
             return
         if self._follow_ups is not None and self._follow_ups.let_pass(_AFTERWARDS_S):
-            self.recording.sweeps = 2  # it is periodic, so it also comes after the last follow-up
+            # The function of ``then`` is periodic, so it also runs after the last follow-up task.
+            self.recording.sweeps = 2
         elif isinstance(plan, Meeting | InOrder):
             self.recording.sweeps = plan.sweeps
         for _ in range(self.recording.sweeps):
@@ -186,14 +189,14 @@ class Run:
                 return
 
     def _living(self, process: str, do: Callable[[], bool]) -> bool:
-        """Calls ``do`` in a process. If the process dies, starts a new one and calls it again."""
+        """Calls ``do`` in the simulated ``process``, and again after each crash. Returns whether it did any work or crashed."""
         died = False
         while True:
             self.recording.process = process
             try:
                 return do() or died
             except BaseException as error:
-                # Errors of a dead process, for example of its closed driver, also belong to its death.
+                # A dead process may raise other errors than Crash, for example from its closed driver. They count as the crash.
                 if self.recording.is_moot:
                     raise Moot from None
                 if not (isinstance(error, Crash) or (self.recording.dead and isinstance(error, Exception))):
@@ -228,37 +231,37 @@ class Run:
             self._order.append(recording.plan.other)
 
     def meet(self) -> None:
-        """Handles the second of two simultaneous messages, as another worker would."""
+        """Handles the second of two concurrent messages, as another worker would."""
         plan = self.recording.plan
-        own = self._simulation.own_run
+        runner = self._simulation.own_run
         assert isinstance(plan, Meeting)
         if changed := self._simulation.memory.changed():
             self.recording.note("shares", ", ".join(changed[:3]))
         with self._simulation.with_another_loop():
             if plan.task is not None:
                 self._run_task(plan)
-            elif isinstance(own, Calls) and plan.other.consumer == own.code.name:
-                own.deliver_beside(plan.other.message)
+            elif isinstance(runner, Calls) and plan.other.consumer == runner.code.name:
+                runner.deliver_beside(plan.other.message)
             else:
-                next(one for one in self._intakes if one.consumer.name == plan.other.consumer).deliver_beside(
+                next(intake for intake in self._intakes if intake.consumer.name == plan.other.consumer).deliver_beside(
                     plan.other.message
                 )
 
     def _run_task(self, plan: Meeting) -> bool:
         step = self.recording.boundaries[plan.task or 0]
-        own = self._simulation.own
+        user_code = self._simulation.own
         if step.call is None or (task := step.call.task) is None:
             return False
         if self._follow_ups is not None:
             self._follow_ups.drop_call(step)
             self._clock.forward(due_s(self.recording, step) - self._clock.passed_s)
-            task = task if own is None else own.in_context(task)
+            task = task if user_code is None else user_code.in_context(task)
         return self._run_aside(plan.other, task)
 
     def _follow_up(self) -> bool:
         """Runs the tasks that only a disturbed run queues, and returns whether there were any."""
         recording = self.recording
-        own = self._simulation.own
+        user_code = self._simulation.own
         if self._follow_ups is None or not (queued := self._follow_ups.take(self._follow_before_s)):
             return False
         recording.follow_ups_from = recording.follow_ups_from or len(recording.boundaries)
@@ -270,16 +273,17 @@ class Run:
             recording.consumer, recording.message = name = Handling(step.consumer, step.message)
             recording.note("retries", f"the queued task {step.call.name.removesuffix('.delay')} runs")
             steps = len(recording.boundaries)
-            task = step.call.task if own is None else own.in_context(step.call.task)
+            task = step.call.task if user_code is None else user_code.in_context(step.call.task)
             self._living(WORKER, partial(self._run_aside, name, task))
             if len(recording.boundaries) > steps:  # else its body may be in another service
                 self._follow_ups.drop_call(step)
-            if own is not None:
+            if user_code is not None:
                 self._simulation.end_users_process()
         return True
 
     def _run_aside(self, name: Handling, function: Callable[[], object]) -> bool:
-        """Runs code of the user's that is not disturbed itself. Its error becomes part of the result."""
+        """Runs a ``function`` of the user's that is not disturbed itself, such as a queued task. An error that it raises
+        becomes part of the run's result."""
         recording = self.recording
         guard = self._simulation.guard
         recording.consumer, recording.message = name
@@ -315,15 +319,15 @@ class Run:
     # The worker
 
     def _run_own(self) -> bool:
-        own = self._simulation.own_run
+        runner = self._simulation.own_run
         recording = self.recording
-        if own is None:
+        if runner is None:
             return False
-        recording.consumer = own.code.name
+        recording.consumer = runner.code.name
         recording.message = ""
-        if isinstance(own, Calls) and self._order and self._order[0].consumer == own.code.name:
-            own.prefer(self._order.popleft().message)
-        if moved := own.work():
+        if isinstance(runner, Calls) and self._order and self._order[0].consumer == runner.code.name:
+            runner.prefer(self._order.popleft().message)
+        if moved := runner.work():
             self._simulation.end_users_process()
         recording.revive()
         return moved
@@ -350,9 +354,9 @@ class Run:
         self._lives += 1
         simulation = self._simulation
         resources = {service.name: self._enter(service) for service in simulation.services}
-        made: list[ExploredIntake] = self._intakes
+        intakes: list[ExploredIntake] = self._intakes
         for consumer in self._consumers:
-            made.append(
+            intakes.append(
                 ExploredIntake(
                     consumer,
                     self._database.store_of(consumer.service),
@@ -367,7 +371,7 @@ class Run:
                     changed=simulation.memory.changed if simulation.detailed else lambda: (),
                 )
             )
-        if len(made) != len(self._consumers):
+        if len(intakes) != len(self._consumers):
             raise ConfigError("the worker did not start all of its consumers")
 
     def _enter(self, service: Service) -> Any:
@@ -383,7 +387,7 @@ class Run:
     # Time, and what an operator does
 
     def _wait(self) -> bool:
-        """Moves the clock to the next retry. Returns whether there is one."""
+        """Advances the simulated clock to the next retry or delayed event. Returns whether there is one."""
         waits: list[float | None] = []
         delays: list[float] = []
         for store in self._database.stores:
@@ -391,12 +395,14 @@ class Run:
             waits.append(self._database.ask(seconds_to_next_retry(store, numbers)))
             if (delayed_s := self._database.next_delayed_s(store)) is not None:
                 timer_s = self._timers.next_due_s()
-                delays += [delayed_s] if timer_s is None or delayed_s <= timer_s else []
+                if timer_s is None or delayed_s <= timer_s:
+                    delays.append(delayed_s)
         due = [wait for wait in waits if wait is not None] + delays
         if not due:
             return False
-        self._delays += min(due) in delays
-        # Work that is due but not done is leased by a dead process.
+        if min(due) in delays:
+            self._delays += 1
+        # If work is already due but was not done, a dead process holds its lease. Advance by a second until that expires.
         by_s = min(due) + 0.01 if min(due) > 0.02 else 1.0
         self._clock.forward(by_s)
         if by_s >= 60:

@@ -1,4 +1,4 @@
-"""Runs the search over a saga's states under the check's guards, and tells its outcome as a report."""
+"""Runs the search over a saga's states under the check's guards, and turns its outcome into a report."""
 
 from __future__ import annotations
 
@@ -65,7 +65,8 @@ def check_samples(saga: Definition) -> Report:
 
 
 def check_rows(saga: Definition, rows: Iterable[SagaRow], redactor: Redactor, advance: Callable[[int], object]) -> Report:
-    """Searches from each stored instance that has started. ``rows`` is read outside of the guard."""
+    """Checks a saga from the state of each stored instance in ``rows`` that has started. ``rows`` is read outside of the guard,
+    and ``advance`` is called with the size of each finished page."""
     saga.check()
     guard = OutsideGuard()
     total = Outcome()
@@ -90,8 +91,10 @@ def check_rows(saga: Definition, rows: Iterable[SagaRow], redactor: Redactor, ad
         advance(len(page))
     total.notes.add(f"searched from {amount(searched, 'open instance')}")
     counted = [
-        replace(one, ending=(*one.ending, f"this can happen to {amount(counts[text], 'open instance')}, such as {key!r}"))
-        for text, (key, one) in findings.items()
+        replace(
+            finding, ending=(*finding.ending, f"this can happen to {amount(counts[text], 'open instance')}, such as {key!r}")
+        )
+        for text, (key, finding) in findings.items()
     ]
     return _build_report(saga, total, counted, guard)
 
@@ -107,7 +110,7 @@ def _refusing(guard: OutsideGuard) -> Iterator[None]:
 
 
 def _build_report(saga: Definition, outcome: Outcome, findings: list[Finding], guard: OutsideGuard) -> Report:
-    unchecked = [replace(as_reason(one), advice=Cause.SAGA_IMPURE.remedy) for one in guard.attempts]
+    unchecked = [replace(as_reason(attempt), advice=Cause.SAGA_IMPURE.remedy) for attempt in guard.attempts]
     for gap in sorted(outcome.gaps):
         what, _, advice = gap.partition("; ")
         unchecked.append(Finding(Cause.SAGA_UNPROVEN, saga.name, (), None, (), (what,), advice=advice))
@@ -138,18 +141,19 @@ def _as_finding(saga: Definition, flaw: Flaw, *, shows_content: bool = True) -> 
         )
     where = None
     if flaw.error is not None:
-        ending += [describe_error(flaw.error)] if shows_content else []
+        if shows_content:
+            ending.append(describe_error(flaw.error))
         for frame, line in traceback.walk_tb(flaw.error.__traceback__):
             if is_users(frame.f_code.co_filename):
                 where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
-    return Finding(_CAUSES[flaw.kind], saga.name, (), where, tuple(_tell_story(saga, flaw, shows_content)), tuple(ending))
+    return Finding(_CAUSES[flaw.kind], saga.name, (), where, tuple(_build_story(saga, flaw, shows_content)), tuple(ending))
 
 
 def _describe(packed: Packed, shows_content: bool) -> str:
     return f"{packed.type} {packed.body.decode(errors='replace'):.200}" if shows_content else packed.type
 
 
-def _tell_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[Line]:
+def _build_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[Line]:
     for visit in reversed(list(flaw.visit.path())):
         instance = visit.node.instance
         if visit.move is None or visit.before is None:
@@ -161,9 +165,11 @@ def _tell_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[L
             text = text.replace(type(signal.value).__qualname__, f"{signal.value!r:.200}")
         yield Line("outside", text)
         if visit.change is not None:
-            acts = [f"{_VERBS[one.role]} {_describe(one.message, shows_content)}" for one in visit.change.outgoing]
+            acts = [
+                f"{_VERBS[outgoing.role]} {_describe(outgoing.message, shows_content)}" for outgoing in visit.change.outgoing
+            ]
             acts += [
-                f"expects {' or '.join(one.types)}" for one in instance.waits if one not in visit.before.node.instance.waits
+                f"expects {' or '.join(wait.types)}" for wait in instance.waits if wait not in visit.before.node.instance.waits
             ]
             if instance.stage not in ("running", visit.before.node.instance.stage):
                 acts.insert(0, "finishes" if instance.stage == "finished" else "aborts")

@@ -42,6 +42,8 @@ _OF_ONE_REQUEST = frozenset({Fault.DELAYED_COPY, Fault.CRASH_MEETS, Fault.CRASH_
 
 @dataclass(slots=True)
 class Search:
+    """Tries faults and races on a simulation, one run at a time within ``budget``, and builds the report."""
+
     simulation: Simulation
     consumers: Mapping[str, Consumer]
     depth: int
@@ -59,7 +61,7 @@ class Search:
     assessor: Assessor = field(init=False)
     ledger: Ledger = field(init=False)
     _in_a_row: dict[tuple[object, ...], Ending] = field(default_factory=dict)
-    """The runs with which meetings are compared."""
+    """The cached runs that handle two messages one after the other, with which races are compared."""
     met: int = 0
     moot: int = 0
     stalled: bool = False
@@ -74,7 +76,9 @@ class Search:
         try:
             return self._report(name)
         except ThreadLasts:
-            reasons = [one for one in refused(self.refusals, self.simulation.own) if one.cause is Cause.LASTING_THREAD]
+            reasons = [
+                finding for finding in refused(self.refusals, self.simulation.own) if finding.cause is Cause.LASTING_THREAD
+            ]
             return Report(name, 0, self.runs, 0, (), self.depth, self.simulation.seed, True, unchecked=tuple(reasons[:1]))
 
     def _report(self, name: str) -> Report:
@@ -102,8 +106,10 @@ class Search:
         noted += closing_notes(simulation)
         if self.repeat_is_new:
             noted.append("a repeat counts as a new request, so what it does a second time is no finding")
-        noted += [f"nothing is accepted for --accept, since no harm begins with {one!r}" for one in self.baseline.idle_wishes()]
-        unchecked = tuple(one for one in findings if one.cause in UNCHECKED)[:FINDINGS_MAX]
+        noted += [
+            f"nothing is accepted for --accept, since no harm begins with {prefix!r}" for prefix in self.baseline.idle_wishes()
+        ]
+        unchecked = tuple(finding for finding in findings if finding.cause in UNCHECKED)[:FINDINGS_MAX]
         left = not_tried(
             simulation, self.references, self.consumers, depth=self.depth, met=self.met, moot=self.moot, stalled=self.stalled
         )
@@ -112,7 +118,7 @@ class Search:
             len(self.undisturbed.recording.boundaries),
             self.runs,
             self.failed,
-            tuple(one for one in findings if one.cause not in UNCHECKED)[:FINDINGS_MAX],
+            tuple(finding for finding in findings if finding.cause not in UNCHECKED)[:FINDINGS_MAX],
             self.depth,
             simulation.seed,
             self.complete,
@@ -125,12 +131,13 @@ class Search:
 
     def _follow_ups_not_tried(self) -> list[str]:
         return [
-            *(f"faults within {one}, where a fault has led to that task" for one in sorted(self.followed)),
-            *(f"the task {one}, to which a fault has led: {why}" for one, why in sorted(self.not_followed.items())),
+            *(f"faults within {task}, where a fault has led to that task" for task in sorted(self.followed)),
+            *(f"the task {task}, to which a fault has led: {why}" for task, why in sorted(self.not_followed.items())),
         ]
 
     def _begin(self) -> None:
-        """Does the undisturbed run, and one at another time, which shows the values that are not compared."""
+        """Does the undisturbed run, and repeats it at another simulated time to find the values that vary and must not be
+        compared."""
         self.refusals = Refusals(self.simulation.guard)
         noise_s = ANOTHER_DAY_S
         noise, _ = self._watch({}, noise_s=noise_s)  # the first run also creates objects that exist once per process
@@ -153,7 +160,8 @@ class Search:
         self.ledger = Ledger(self.baseline, self.simulation.own, self.repeat_is_new)
 
     def _masks_for(self, plan: Plan, ending: Ending) -> Masks:
-        """Returns the values that differ between this run and the same one a moment later."""
+        """Repeats the run of ``plan`` a moment later, and returns masks for the values that differ from its first result,
+        ``ending``."""
         noise, _ = self._watch(plan, noise_s=A_MOMENT_S)
         return self._make_masks(ending, noise, A_MOMENT_S)
 
@@ -164,13 +172,14 @@ class Search:
         return masks_of(ending.saved_state, noise.saved_state, self.simulation.start, repeat)
 
     def _watch(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> tuple[Ending, bool]:
-        """Does a run, and returns whether it has met a refusal."""
+        """Does one run with the faults of ``plan``. Returns its result, and whether the guard refused an action in it."""
         self.runs += 1
         progress.current().runs = self.runs
         return self.refusals.watch(lambda: self.simulation.run(plan, detailed=detailed, noise_s=noise_s, afresh=afresh))
 
     def _run(self, plan: Plan, *, detailed: bool = False, afresh: bool = False) -> Ending:
-        """Does a run that can be judged, or raises RunRefused."""
+        """Does one run with the faults of ``plan``, and returns its result. Raises RunRefusedByGuard if the guard refused an
+        action in it."""
         ending, is_refused = self._watch(plan, detailed=detailed, afresh=afresh)
         if is_refused:
             raise RunRefused
@@ -188,7 +197,8 @@ class Search:
     # Faults
 
     def _try_singly(self) -> list[Finding]:
-        """Delivers the messages of batches one by one. If that alone changes the result, every fault would."""
+        """Returns a finding if handling a batch's messages one by one gives another result than the batch. Every fault would
+        then change the result too."""
         recording = self.undisturbed.recording
         batch = next((b for b in recording.boundaries if b.users and len(recording.members(b.message)) > 1), None)
         if batch is None or self.budget <= REPEAT_FROM:
@@ -214,8 +224,12 @@ class Search:
             if (ending := self._try({candidate.number: candidate.fault})) is not None:
                 until = min(ending.recording.last_runs.values(), default=None) if self.depth == 2 else 0
                 steps = ending.recording.boundaries[:until][: ending.recording.follow_ups_from]
-                (sound if self.failed == failed else wrong).append((candidate, steps))
-        firsts = sound + wrong  # one harm must not hide what a further fault adds to it
+                if self.failed == failed:
+                    sound.append((candidate, steps))
+                else:
+                    wrong.append((candidate, steps))
+        # Faults that already did harm get a second fault too, since that may add a further harm.
+        firsts = sound + wrong
         for (number, fault), _ in firsts if self.references.masks.varying else ():  # else nothing depends on the date
             b = recording.boundaries[number]
             if fault is Fault.CRASH_AFTER and b.durable and b.message and b.kind is not Kind.ACK and self._may_run():
@@ -227,7 +241,8 @@ class Search:
                 self._try({first.number: first.fault, second.number: second.fault})
 
     def _try(self, plan: Plan) -> Ending | None:
-        """Does one disturbed run. Returns None if no further fault can be tried after it."""
+        """Does one run with the faults of ``plan``, and records its harms. Returns its result, or None if no further fault can
+        be tried after it."""
         if not self._applies(plan):
             return None
         try:
@@ -245,7 +260,8 @@ class Search:
             with suppress(RunRefused):
                 duplicate_fails = not self.references.verdict(self._run(at_once), at_once).ok
         evidence = self._evidence(plan, self.undisturbed, ending, verdict, duplicate_fails)
-        self.failed += self.ledger.note(self.assessor.of_fault(evidence))
+        if self.ledger.note(self.assessor.of_fault(evidence)):
+            self.failed += 1
         return ending if ending.runaway is None else None
 
     def _try_follow_ups_early(self, late: Ending) -> None:
@@ -265,12 +281,14 @@ class Search:
     # Two at once
 
     def _search_meetings(self) -> None:
-        """Tries two messages at the same time: first in their order, then with each of them held back once, so that it
-        comes later."""
-        own = self.simulation.own
+        """Tries races between two concurrent messages: first in their original order, then with each message held back once, so
+        that it comes later."""
+        user_code = self.simulation.own
         recording = self.undisturbed.recording
-        closely = {name for name, consumer in self.consumers.items() if consumer.is_async} | ({own.name} if own else set())
-        closely |= {one.consumer for one in recording.occurrences if one.kind == "remembers"}
+        closely = {name for name, consumer in self.consumers.items() if consumer.is_async} | (
+            {user_code.name} if user_code else set()
+        )
+        closely |= {occurrence.consumer for occurrence in recording.occurrences if occurrence.kind == "remembers"}
         for base, only in self._bases():
             for meeting, after in meetings(base.recording, self._lossy, closely, only):
                 if not self._applies(meeting):
@@ -313,11 +331,15 @@ class Search:
         follows = (
             twice.harms if twice is not None and ends_like_one else frozenset()
         )  # wrong only if a repeat is meant to count
-        self.failed += self.ledger.note(self.assessor.of_meeting(evidence, follows))
+        if self.ledger.note(self.assessor.of_meeting(evidence, follows)):
+            self.failed += 1
 
     def _other_first(self, after: Meeting) -> Ending:
-        """Returns the run in which the other message comes first. That begins at this one's first step, and so waits if the
-        step is behind a lock of the process. A copy then comes second, which ends the same."""
+        """Returns the run in which the other message of a race is handled completely first.
+
+        It starts at the first message's first step, and so stalls if that step is inside a lock of the process. If it is a
+        duplicate, it is then delivered second instead, which gives the same result.
+        """
         if (key := (*after.items(), after.other)) not in self._in_a_row:
             ending = self._run(after)
             self.stalled |= ending.recording.has_stalled
@@ -332,11 +354,12 @@ class Search:
             verdict = Verdict(wrongly_accepted(reference, ending))
         if reference.violation is not None:  # the order is to blame
             verdict = replace(verdict, violation=None)
-        kinds = {one.kind for one in ending.recording.occurrences}
+        kinds = {occurrence.kind for occurrence in ending.recording.occurrences}
         return replace(verdict, deadlock=True) if {"deadlock", "raises"} <= kinds else verdict
 
     def _search_tasks(self) -> None:
-        """Runs a queued task at once. If it needs something for which nothing stands in, that is no finding."""
+        """Tries running each queued task as soon as it is queued, before the commit. If the task needs a system that has no
+        stand-in, that is not a finding."""
         guard = self.simulation.guard
         for meeting, after in early_tasks(self.undisturbed.recording):
             if not self._may_run(2):
@@ -359,29 +382,44 @@ class Search:
         if not (verdict := self._judge_meeting(late, early, masks)).ok:
             evidence = replace(self._evidence(meeting, late, early, verdict), masks=masks)
             harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
-            self.failed += self.ledger.note([Damage(evidence, {harm})])
+            if self.ledger.note([Damage(evidence, {harm})]):
+                self.failed += 1
 
     # The findings
 
     def _evidence(self, plan: Plan, base: Ending, ending: Ending, verdict: Verdict, duplicate_fails: bool = False) -> Evidence:
-        own = None if self.simulation.own is None else self.simulation.own.name
-        remembering = {one.consumer for one in self.undisturbed.recording.occurrences if one.kind == "remembers"}
+        code_name = None if self.simulation.own is None else self.simulation.own.name
+        remembering = {
+            occurrence.consumer for occurrence in self.undisturbed.recording.occurrences if occurrence.kind == "remembers"
+        }
         return Evidence(
-            plan, base, ending, verdict, self.references.masks, self.consumers, self.trials, duplicate_fails, own, remembering
+            plan,
+            base,
+            ending,
+            verdict,
+            self.references.masks,
+            self.consumers,
+            self.trials,
+            duplicate_fails,
+            code_name,
+            remembering,
         )
 
-    def _finding(self, found: Found) -> Finding | None:
-        """Makes a finding. Returns None if the difference does not show again in a second run."""
-        plan = found.evidence.plan
+    def _finding(self, candidate: Found) -> Finding | None:
+        """Repeats the run of ``candidate`` in detail, and builds its finding. Returns None if the difference does not show
+        again."""
+        plan = candidate.evidence.plan
         try:
             ending = self._run(plan, detailed=True, afresh=True)
             if isinstance(plan, Meeting):
-                again = self._judge_meeting(found.evidence.undisturbed, ending, found.evidence.masks)
+                again = self._judge_meeting(candidate.evidence.undisturbed, ending, candidate.evidence.masks)
             else:
                 again = self.references.verdict(ending, plan)
         except RunRefused:
             return None
-        return None if again.ok else found.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
+        return (
+            None if again.ok else candidate.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
+        )
 
 
 def _tables(verdict: Verdict) -> set[str]:

@@ -55,7 +55,7 @@ ANOTHER_DAY_S, A_MOMENT_S = 40 * DAY_S + 4_321.0, 7.3
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """The result of a run."""
+    """The result of one simulated run: its recording and its final state."""
 
     recording: Recording
     saved_state: SavedState
@@ -90,7 +90,7 @@ class Simulation:
     jobs: list[Consumer] = field(default_factory=list)
     """The scheduled jobs that run. ``prepare`` adds them."""
     refused_before: Sequence[Attempt] = ()
-    """Calls that a trial run has tried. A client that was refused there may not try again."""
+    """Outside calls that the guard refused in the trial run. A client that was refused there may not try again."""
     start_s: float = EPOCH_S
     clock: Clock = field(default_factory=Clock)
     recording: Recording = field(default_factory=lambda: Recording({}))
@@ -102,7 +102,7 @@ class Simulation:
     start: SavedState = field(init=False)
     """The state with which each run begins."""
     ignored: set[str] = field(init=False, default_factory=set)
-    """The names in ``ignore`` that some run has had."""
+    """The names in ``ignore`` that matched something in some run."""
     littered: dict[str, None] = field(init=False, default_factory=dict)
     """Folders of the user's in which a run has left temporary files."""
     usual: Sequence[Boundary] | None = field(init=False, default=None)
@@ -123,11 +123,11 @@ class Simulation:
     @contextmanager
     def opened(self) -> Iterator[Simulation]:
         """Creates the tables of bothends and the start state, and keeps a copy of it."""
-        own = self.own
+        user_code = self.own
         project = self.project
-        functions = [*self.stand_ins, self.then, *(() if own is None else (own.function, own.written))]
-        found = modules_of(self.services, [*self.modules, *(() if own is None else own.modules)])
-        self._files = frozenset(file for module in found if (file := getattr(module, "__file__", None)))
+        functions = [*self.stand_ins, self.then, *(() if user_code is None else (user_code.function, user_code.written))]
+        user_modules = modules_of(self.services, [*self.modules, *(() if user_code is None else user_code.modules)])
+        self._files = frozenset(file for module in user_modules if (file := getattr(module, "__file__", None)))
         self._chance.seed(self.seed)
         token = uuid.uuid4().hex[:16]  # made before random numbers are controlled, so that no two explorations share a database
         url = self.url or memory_url()
@@ -136,27 +136,27 @@ class Simulation:
         if project is not None:
             functions += [self.invariant, *project.roots()]
             self.open_before = [place for place in self.open_before if not project.has_moved(place)]
-        if own is not None and not databases.is_postgresql(url):
+        if user_code is not None and not databases.is_postgresql(url):
             names = files_of(self.services) if project is None else project.sqlite_names()
             self._own_sqlite = OwnSqlite(names, url, self, self.open_before)
         self.guard = OutsideGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling, strict=True)
         self.guard.attempts |= dict.fromkeys(self.refused_before)
-        simulated = installed(self.clock, self._chance, found, self.guard.is_own_thread, self._pause)
+        simulated = installed(self.clock, self._chance, user_modules, self.guard.is_own_thread, self._pause)
         with (
             simulated,
-            scheduling(self, found),
+            scheduling(self, user_modules),
             _quiet(),
             watched(self.guard),
             KERNEL.beneath(self.guard),
             self.guard.up(),
             databases.opened(self.services, url, self, token) as database,
-            self._standing_in(found, database.stores[0].url),
+            self._standing_in(user_modules, database.stores[0].url),
         ):
             self.database = database
-            self.memory = Memory(found, self.services, functions)
+            self.memory = Memory(user_modules, self.services, functions)
             with (self.framework or database).session() as session:
                 self.prepare(session, database)
-            self.memory = Memory(found, self.services, functions)
+            self.memory = Memory(user_modules, self.services, functions)
             self._states = [(port, port.state()) for port in self.memory.ports]
             self.start = database.saved_state((), ExploredBroker(ExploredLog(self.recording)), ())
             self._begin = database.keep()
@@ -193,14 +193,15 @@ class Simulation:
 
     @contextmanager
     def _watching_imports(self) -> Iterator[None]:
-        """Adds the modules that the user's code imports only when it runs."""
-        plain = SourceFileLoader.exec_module
+        """Patches imports within the block, so that user modules which are first imported during a run are recorded and reset
+        too."""
+        original = SourceFileLoader.exec_module
 
         def exec_module(loader: SourceFileLoader, module: ModuleType) -> None:
             if not is_users(loader.path):
-                return plain(loader, module)
+                return original(loader, module)
             with self.memory.importing(), self.files.importing():
-                plain(loader, module)
+                original(loader, module)
             if self.project is not None or dirname(loader.path) in map(dirname, self._files):
                 self._files |= {loader.path}
                 self.memory.add(module)
@@ -236,10 +237,10 @@ class Simulation:
     # One run
 
     def run(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> Ending:
-        """Does a run from the start state, with the faults of ``plan``, until no work is left.
+        """Does one run from the start state, with the faults of ``plan``, until no work is left.
 
-        With ``noise_s`` it is that much later and has other random numbers, which reveals values that depend on them.
-        ``afresh`` removes all traces of earlier runs from the database.
+        With ``noise_s``, the run starts that many seconds later and has other random numbers, which reveals values that depend
+        on them. ``afresh`` removes all traces of earlier runs from the database.
         """
         noise = noise_s > 0
         self.recording.over = True
@@ -295,8 +296,8 @@ class Simulation:
         return Ending(recording, saved_state, violation, runaway)
 
     def _note_published(self, run: Run) -> None:
-        """Saves the state after the first events are published, if nothing was disturbed. Runs that are only disturbed
-        later begin there."""
+        """Saves a checkpoint of the undisturbed run after its first events are published. Runs whose faults all come later
+        resume from it."""
         copy = self.database.keep()
         if copy is None:
             return
@@ -319,10 +320,10 @@ class Simulation:
             return violation_of(invariant, lambda: self.call(invariant, session))
 
     def call(self, written: Callable[[Any], Any], session: Any) -> Any:
-        """Calls a case or an invariant.
+        """Calls the user's case or invariant function, ``written``, with ``session``.
 
-        A coroutine function is awaited. Instead of a SQLAlchemy session it gets an ``AsyncSession`` around it, with the
-        same connection and transaction.
+        A coroutine function is awaited. Instead of a SQLAlchemy session it gets an ``AsyncSession`` around it, with the same
+        connection and transaction.
         """
         if self.project is not None:  # the code opens its own connections
             answer = written()  # type: ignore[call-arg]
@@ -346,7 +347,7 @@ class Simulation:
 
     @contextmanager
     def with_another_loop(self) -> Iterator[None]:
-        """Ends the event loop of a meeting's second thread after the block."""
+        """Surrounds the second of two concurrent messages, and closes its event loop after the block."""
         try:
             yield
         finally:
@@ -354,7 +355,8 @@ class Simulation:
                 runner.close()
 
     def cancel_the_other_loop(self) -> None:
-        """Cancels the tasks of a second message that has stalled, as at an ``asyncio.Lock``, which wakes no other loop."""
+        """Cancels the tasks of the second of two concurrent messages if it has stalled, for example at an ``asyncio.Lock``,
+        which cannot wake another event loop."""
         if self.recording.has_stalled and (runner := self._runners.get(True)) is not None:
             with suppress(RuntimeError):  # it has just ended by itself
                 runner.get_loop().call_soon_threadsafe(lambda: [task.cancel() for task in asyncio.all_tasks()])

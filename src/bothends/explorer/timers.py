@@ -23,7 +23,7 @@ __all__ = ["ENDLESS", "GENERATIONS_MAX", "ExploredTimers"]
 
 GENERATIONS_MAX = 12
 ENDLESS = "endless"
-"""The kind of the occurrence which says that a timer was left waiting. Its text is the timer's name."""
+"""The kind of timeline event which says that a timer was left waiting. Its text is the timer's name."""
 _MARGIN_S = 0.01
 
 
@@ -35,17 +35,19 @@ class _Timer(NamedTuple):
 
 
 class ExploredTimers:
+    """Fires the timers of one simulated run, and advances the clock to them."""
+
     def __init__(self, database: ExploredDatabase, clock: Clock, recording: Recording) -> None:
         self._database = database
         self._clock = clock
         self._recording = recording
         self._generations: dict[str, int] = {}
-        """By the id of the timer's event."""
+        """The generation of each timer, by the id of its event."""
         self._fired_generation = 0
         self.fired_count = 0
 
     def begin_generations(self) -> None:
-        """Says that the next timers are no consequence of a firing."""
+        """Resets the generation count: timers that are set from now on are not a consequence of a timer that has fired."""
         self._fired_generation = 0
 
     def next_due_s(self) -> float | None:
@@ -60,7 +62,9 @@ class ExploredTimers:
         first = timers[0]
         self._recording.consumer = self._recording.message = ""
         self._recording.note("passes", f"{timedelta(seconds=round(first.wait_s))} passes, until a timer fires")
-        self._fire([one for one in timers if one.generation == first.generation and one.wait_s < first.wait_s + _MARGIN_S])
+        self._fire(
+            [timer for timer in timers if timer.generation == first.generation and timer.wait_s < first.wait_s + _MARGIN_S]
+        )
         return True
 
     def fire_all(self) -> None:
@@ -74,14 +78,14 @@ class ExploredTimers:
             self.fired_count += self._database.ask_in_transaction(timer.store.timers.fire_inside(only=timer.name))
 
     def _list_timers(self) -> list[_Timer]:
-        """Returns those that may fire, in order. Gives the new ones their generation."""
-        found = []
+        """Returns the waiting timers that may still fire, the earliest first. New timers are assigned their generation."""
+        timers = []
         for store in self._database.stores:
             for name, id, due_in_s in self._database.ask(store.timers.first_waiting(BOUNDARIES_MAX)):
                 is_new = id not in self._generations
                 generation = self._generations.setdefault(id, self._fired_generation + 1)
                 if generation <= GENERATIONS_MAX:
-                    found.append(_Timer(store, name, max(0.0, due_in_s), generation))
+                    timers.append(_Timer(store, name, max(0.0, due_in_s), generation))
                 elif is_new:
                     self._recording.note(ENDLESS, name.name)
-        return sorted(found, key=lambda timer: timer.wait_s)
+        return sorted(timers, key=lambda timer: timer.wait_s)

@@ -24,30 +24,32 @@ T = TypeVar("T")
 
 
 class ExploredDatabase(Protocol):
-    """The operations that a simulation needs from any database."""
+    """The interface of the database that a simulation runs on, and that is reset before each run."""
 
     stores: Sequence[Store]
     """The stores for relay and workers, one for each schema with the tables of bothends."""
     lease_s: float
     """Lease of keys in seconds. Long if the database's clock cannot be stopped, since it must not expire during a run."""
     given_types: Sequence[str]
-    """Those of the events that ``publish`` has added."""
+    """The types of the events that ``publish`` has added to the outboxes."""
 
     @property
     def anchor(self) -> Connection:
-        """The explorer's own connection, which no fault hits."""
+        """The checker's own database connection, into which no fault is injected."""
 
     def store_of(self, service: Service) -> Store: ...
 
     def keep(self) -> Any:
-        """Returns a copy of the database's content. None if the database can only keep one copy, the start state."""
+        """Saves the database's content, and returns a handle for ``restore``. Returns None if the database can keep only one
+        copy, the start state, and already has it."""
         ...
 
     def restore(self, copy: Any, *, noise: bool = False, afresh: bool = False) -> bool:
-        """Resets the database to that copy. No other connection may be open.
+        """Resets the database to a ``copy`` that ``keep`` returned. No other connection may be open.
 
-        ``noise`` makes numbers that the database counts go on from elsewhere. ``afresh`` also removes traces of earlier
-        runs, such as the positions of rows. Returns False if this copy can no longer be restored, but only the first one.
+        With ``noise``, numbers that the database generates (sequences) continue from different values. ``afresh`` also removes
+        traces of earlier runs, such as the physical positions of rows. Returns False if this copy can no longer be restored;
+        only the first copy is then still usable.
         """
         ...
 
@@ -68,7 +70,7 @@ class ExploredDatabase(Protocol):
     def ask_in_transaction(self, steps: Steps[T]) -> T: ...
 
     def due(self, store: Store) -> int:
-        """Returns how many events the relay could publish now."""
+        """Returns how many events in the store's outbox the relay could publish now."""
         ...
 
     def next_delayed_s(self, store: Store) -> float | None:
@@ -78,7 +80,7 @@ class ExploredDatabase(Protocol):
     def topics(self, store: Store) -> list[str]: ...
 
     def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any], *, died: bool) -> None:
-        """Ends the connections of a process, so that the database rolls back."""
+        """Closes the connections of a simulated process, so that the database rolls back their transactions."""
         ...
 
     def drop_users(self) -> None:
@@ -104,8 +106,8 @@ def opened(services: Sequence[Service], url: str, scene: Scene, token: str) -> I
     if not is_postgresql(where):
         from bothends.explorer.databases.sqlite.database import SqliteDatabase
 
-        with SqliteDatabase(services, where, scene).opened() as lite:
-            yield lite
+        with SqliteDatabase(services, where, scene).opened() as sqlite_database:
+            yield sqlite_database
         return
     from bothends.explorer.databases.postgresql.database import PostgresqlDatabase
 
@@ -114,7 +116,7 @@ def opened(services: Sequence[Service], url: str, scene: Scene, token: str) -> I
 
 
 def abandon_scratch() -> None:
-    """Drops the scratch databases that exist, since the process ends at once."""
+    """Drops all PostgreSQL scratch databases. Called when the process is about to exit without its normal clean-up."""
     scratch = sys.modules.get("bothends.explorer.databases.postgresql.scratch")
     if scratch is not None:
         scratch.abandon_all()
@@ -126,5 +128,5 @@ def is_postgresql(url: str) -> bool:
 
 def own_url(services: Sequence[Service]) -> str | None:
     """Returns the first PostgreSQL database that the services are configured with."""
-    found = (resolve(service).database_url for service in services)
-    return next((url for url in found if url is not None and is_postgresql(url)), None)
+    urls = (resolve(service).database_url for service in services)
+    return next((url for url in urls if url is not None and is_postgresql(url)), None)

@@ -1,4 +1,4 @@
-"""Base of the databases that the explorer uses: a connection of its own, and adding events."""
+"""The base class of scratch databases: it has the checker's own connection, and adds a case's events to the outboxes."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ T = TypeVar("T")
 
 
 class Anchored:
-    """A database with a connection that belongs to the explorer, and that no simulated fault hits."""
+    """Base class of scratch databases. It runs the checker's own queries on a connection into which no fault is injected."""
 
     _anchor: Connection
     given_types: Sequence[str] = ()
-    """Those of the events that the case has returned."""
+    """The types of the events that the case has returned."""
 
     @property
     def anchor(self) -> Connection:
@@ -33,8 +33,8 @@ class Anchored:
 
         Raises ConfigError for a ``JobRun``, which no consumer would get.
         """
-        for given in events:
-            service, event = given if isinstance(given, tuple) else (_publisher_of(services, given), given)
+        for item in events:
+            service, event = item if isinstance(item, tuple) else (_publisher_of(services, item), item)
             if isinstance(event, JobRun):
                 raise ConfigError(
                     "the case returns a JobRun, which names no job, so nothing would run; return the job's function instead, "
@@ -57,7 +57,8 @@ class Anchored:
 
 
 def _publisher_of(services: Sequence[Service], event: object) -> Service:
-    """Returns the first service that does not handle this type itself, or else the first service."""
+    """Chooses the service whose outbox gets ``event``: the first that does not handle its type itself, or else the first
+    service."""
     declared = describe(type(event)).type
     for service in services:
         if not any(declared in consumer.handlers for consumer in service.consumers.values()):

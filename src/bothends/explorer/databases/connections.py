@@ -22,13 +22,13 @@ from bothends.testing.guard import OutsideGuard
 __all__ = ["SETTING_UP", "Explored", "ExploredAsyncConnection", "ExploredConnection", "Scene"]
 
 SETTING_UP = ContextVar("setting_up", default=False)
-"""Whether a pool sets up a new connection. Those statements are no boundaries: they change nothing, and the pool holds a lock
-during the first of them, at which a second call would wait."""
+"""True while a pool sets up a new connection. No fault is injected at those statements: they change nothing, and the pool holds
+a lock during the first of them, at which a second call would wait."""
 
 
 class Scene(Protocol):
-    """State that the replaced connections share: recording and clock of the current run, and the guard that refuses other
-    connections."""
+    """The parts of a simulation that the replaced connections need: the recording and clock of the current run, and the guard
+    that refuses other connections."""
 
     recording: Recording
     clock: Clock
@@ -38,7 +38,8 @@ class Scene(Protocol):
 
 
 class Explored(ABC):
-    """The common part of synchronous and asynchronous connections."""
+    """Base class of the synchronous and asynchronous connection wrappers that record each statement and inject planned
+    faults."""
 
     def __init__(self, inner: Any, scene: Scene) -> None:
         self.inner = inner
@@ -49,14 +50,15 @@ class Explored(ABC):
 
     @abstractmethod
     def lost(self) -> Exception:
-        """Makes the driver's error for a lost connection."""
+        """Returns the exception that the driver raises for a lost connection."""
 
     @abstractmethod
     def saying(self, ours: bool) -> None:
-        """Marks statements within the block as already recorded."""
+        """Sets whether the driver's next statements are sent by bothends. Those are already recorded, so the driver must not
+        record them again."""
 
     def is_idle(self, text: str) -> bool:
-        """Returns whether a statement is not recorded, since it does not matter for the exploration."""
+        """Returns whether the SQL ``text`` is skipped and not recorded, because it has no effect on the exploration."""
         return False
 
     def in_transaction(self) -> bool:
@@ -123,7 +125,7 @@ class ExploredConnection(Explored):
 
     @abstractmethod
     def close(self) -> None:
-        """The database rolls back what was open."""
+        """Closes the connection, so that the database rolls back an open transaction."""
 
 
 class ExploredAsyncConnection(Explored):
@@ -172,7 +174,7 @@ class ExploredAsyncConnection(Explored):
 
     @abstractmethod
     async def lose(self) -> None:
-        """Loses the connection, so that the database rolls back an open transaction."""
+        """Simulates the loss of the connection, so that the database rolls back an open transaction."""
 
     @abstractmethod
     async def close(self) -> None: ...

@@ -21,7 +21,8 @@ _KEYS = "keys"
 
 
 class Part(NamedTuple):
-    """A value, or something within JSON. ``path`` is empty for the whole value."""
+    """A column value, or one element of a JSON value, as text. ``path`` locates it in the JSON, and is empty for the whole
+    value."""
 
     path: str
     text: str
@@ -33,19 +34,20 @@ class Part(NamedTuple):
 
 
 class Constants:
-    """Of one column. It is made from the values at the start, and after two undisturbed runs."""
+    """Finds the constant values in one column whose values otherwise differ from run to run. It is built from the column's
+    values at the start and after two undisturbed runs."""
 
     def __init__(self, start: Counter[str], first: Counter[str], second: Counter[str]) -> None:
         self._replaced = set(_added(first, start))
         self._varying = set(_added(first, second)) | set(_added(second, first))
         self._shapes = {part.shape for part in self._varying}
         self._paths = {part.path for part in _parts_of(first)} & {part.path for part in _parts_of(second)} | {"", _KEYS}
-        """Other paths may have keys that vary."""
+        """The JSON paths that both undisturbed runs have. Other paths may contain keys that vary."""
         self._constant: set[Part] = set()
 
     def find(self, reference: Counter[str], disturbed: Counter[str], again: Callable[[], Counter[str]]) -> Set[Part]:
-        """Returns the constants that only ``disturbed`` has, and those whose place they take. ``again`` repeats the disturbed
-        run at another time."""
+        """Returns the constant values that only the ``disturbed`` run has in this column, and the values of the ``reference``
+        run that they replace. ``again`` repeats the disturbed run at another time."""
         added = {part for part in _added(reference, disturbed) if part.path in self._paths} - self._varying
         doubtful = {part for part in added - self._constant if part in self._replaced or part.shape not in self._shapes}
         if doubtful:
@@ -53,15 +55,15 @@ class Constants:
             self._constant |= doubtful & set(_added(reference, repeated))
             self._constant |= {Part("", text) for text in (disturbed & repeated) - reference}
             self._shapes |= {part.shape for part in doubtful - self._constant - self._replaced}
-        if not (found := added & self._constant):
-            return found
-        paths = {part.path for part in found}
-        found |= {part for part in _added(disturbed, reference) if part.path in paths} - self._varying
-        return found | {Part("", text) for text in disturbed - reference} & self._constant
+        if not (constants := added & self._constant):
+            return constants
+        paths = {part.path for part in constants}
+        constants |= {part for part in _added(disturbed, reference) if part.path in paths} - self._varying
+        return constants | {Part("", text) for text in disturbed - reference} & self._constant
 
 
 def with_constants(text: str, constants: Set[Part]) -> str:
-    """Returns what stands for a value of a varying column."""
+    """Returns the masked form of a value in a varying column. Parts of the value that are among ``constants`` stay visible."""
     if Part("", text) in constants:
         return text
     inside = [f"{part.path}={part.text}" for part in _split(text) if part in constants]
@@ -81,11 +83,11 @@ def _split(text: str) -> Iterator[Part]:
     if not waiting:
         yield Part("", text)
     while waiting:
-        path, one = waiting.pop()
-        if isinstance(one, dict):
-            yield Part(".".join((*path, _KEYS)), repr(sorted(map(str, one))))
-            waiting += (((*path, str(key)), part) for key, part in one.items())
-        elif isinstance(one, list) and one:
-            waiting += ((path or ("item",), part) for part in one)
+        path, node = waiting.pop()
+        if isinstance(node, dict):
+            yield Part(".".join((*path, _KEYS)), repr(sorted(map(str, node))))
+            waiting += (((*path, str(key)), part) for key, part in node.items())
+        elif isinstance(node, list) and node:
+            waiting += ((path or ("item",), part) for part in node)
         else:
-            yield Part(".".join(path), repr(one))
+            yield Part(".".join(path), repr(node))

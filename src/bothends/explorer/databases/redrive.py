@@ -17,24 +17,25 @@ _ACTOR = Actor("crash explorer", "what the disturbance has caused is over")
 
 
 def redrive_dead(database: ExploredDatabase, *, disturbed: bool) -> bool:
-    """Redrives every open dead letter that can succeed. Returns whether there was any.
+    """Redrives every open dead letter that can succeed, and returns whether there was any.
 
-    Conflicts stay, and so do outside calls whose outcome an operator must find out. A run that was not ``disturbed``
-    redrives only events that came before their turn: they succeed later, so it would else end unlike all other runs.
+    Conflicts are not redriven, nor are outside calls whose outcome an operator must find out. A run that was not ``disturbed``
+    redrives only events that arrived ahead of their sequence. They succeed later, so the run would otherwise end differently
+    from all others.
     """
     reason = "not in ('conflict', 'outcome_unknown')" if disturbed else "= 'sequence_gap'"
     return any([_redrive_dead_of(store, database, reason) for store in database.stores])
 
 
 def _redrive_dead_of(store: Store, database: ExploredDatabase, reason: str) -> bool:
-    found = database.ask(
+    letter_ids = database.ask(
         _open(
             f"select id from {table(store, 'dead_letters')} where state = 'open' "
             f"and reason {reason} order by id limit {LETTERS_MAX}"
         )
     )
     moved = False
-    for letter in found:
+    for letter in letter_ids:
         try:
             moved = database.ask_in_transaction(redrive(store.admin, letter, _ACTOR)) == "redriven" or moved
         except Refused:

@@ -56,14 +56,15 @@ _TOUCHED = re.compile(
     r"(updated|modified|changed|accessed|seen|heartbeat|last_?(update|login|used|active|activity|access))(_?(at|on|time|date))?$",
     re.IGNORECASE,
 )
-"""Columns that only say when a row was last touched. Code rightly goes on if it cannot write one."""
+"""Matches the names of columns that only say when a row was last touched. Code may rightly go on if it cannot write one."""
 
 Row = tuple[str, ...]
 
 
 @dataclass(slots=True)
 class SavedState:
-    """The rows of each table, with the number of equal rows. ``columns`` has the tables' column names."""
+    """The state of the system before or after a run, as tables of text. ``rows`` has each table's rows, including duplicates,
+    and ``columns`` its column names."""
 
     rows: dict[str, list[Row]] = field(default_factory=dict)
     columns: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -72,9 +73,9 @@ class SavedState:
     rowids: set[tuple[str, int]] = field(default_factory=set)
     """(table, column) of numbers that SQLite generates unless the code gives them."""
     refers: dict[tuple[str, int], tuple[str, int]] = field(default_factory=dict)
-    """Foreign keys to either of these, with the column that they refer to."""
+    """Maps each foreign key column that refers to generated numbers to the column that it refers to."""
     days: tuple[date, date] = (date.min, date.min)
-    """When the run began and ended."""
+    """The simulated dates on which the run began and ended."""
 
     def column(self, name: str, place: int) -> Column:
         return Column(_values(self, name, place), *self.days)
@@ -84,7 +85,8 @@ class SavedState:
         self.rows[name] = list(rows)
 
     def leave_out(self, name: str) -> bool:
-        """Removes a table or a call, or blanks ``table.column``. Returns whether there is one of that name."""
+        """Excludes ``name`` from comparison: removes that table or outside call, or blanks that ``table.column``. Returns
+        whether the name exists."""
         if any(self.rows.pop(whole, None) is not None for whole in (name, f"call {name}")):
             return True
         table, _, column = name.rpartition(".")
@@ -105,20 +107,22 @@ class Difference(NamedTuple):
 
 
 class Masks(NamedTuple):
-    """The columns, as (table, column), whose values are not compared."""
+    """Compares the final states of two runs, and masks the columns whose values differ even without a fault. Columns are given
+    as (table, column number)."""
 
     columns: frozenset[tuple[str, int]]
     varying: frozenset[tuple[str, int]]
-    """Those of them whose values are new on each run. The others are counted by the database."""
+    """The masked columns whose values are new on each run. The other masked columns have numbers that the database
+    generates."""
     known: Mapping[tuple[str, int], Set[str]]
-    """The values of a foreign key that are compared all the same, since their rows were there from the start."""
+    """For each masked foreign key column, the values that are still compared, because they refer to rows of the start state."""
     steady: Sequence[tuple[str, int]]
     """The varying columns of the users' tables whose dates and lists are compared roughly."""
 
     constants: Mapping[tuple[str, int], Constants]
-    """Of the varying columns of the users' tables."""
+    """A finder of constant values for each varying column of the users' tables."""
     repeat: Callable[[Plan], SavedState] | None
-    """Does a run at another time and with other random numbers."""
+    """Repeats the run of a fault plan at another time and with other random numbers, and returns its final state."""
 
     def apply(self, saved_state: SavedState, name: str) -> Counter[Row]:
         return self.mask(name, saved_state.rows.get(name, ()))
@@ -128,10 +132,11 @@ class Masks(NamedTuple):
         return Counter(_mask(row, masked, constants or {}) for row in rows) if masked else Counter(rows)
 
     def differences(self, undisturbed: SavedState, disturbed: SavedState, plan: Plan | None = None) -> list[Difference]:
-        """Constants in varying columns are compared if ``plan``, that of the disturbed run, is given."""
+        """Returns the rows in which the final states of two runs differ, table by table. Constants in varying columns are
+        compared too if ``plan``, the fault plan of the disturbed run, is given."""
         repeat = self.repeat
         again = None if plan is None or repeat is None else cache(lambda: repeat(plan))
-        found = []
+        differences = []
         for name in sorted(undisturbed.rows.keys() | disturbed.rows.keys()):
             if undisturbed.rows.get(name) == disturbed.rows.get(name):
                 continue
@@ -140,13 +145,13 @@ class Masks(NamedTuple):
             )
             if not changes and again is not None and (constants := self._find_constants(name, undisturbed, disturbed, again)):
                 changes = self._compare_rows(name, undisturbed, disturbed, constants)
-            found += changes
-        return found
+            differences += changes
+        return differences
 
     def _compare_rows(
         self, name: str, undisturbed: SavedState, disturbed: SavedState, constants: Mapping[int, Set[Part]]
     ) -> list[Difference]:
-        before, after = (self.mask(name, one.rows.get(name, ()), constants) for one in (undisturbed, disturbed))
+        before, after = (self.mask(name, state.rows.get(name, ()), constants) for state in (undisturbed, disturbed))
         if before == after:
             return []
         columns = undisturbed.columns.get(name) or disturbed.columns[name]
@@ -165,10 +170,10 @@ class Masks(NamedTuple):
         self, name: str, undisturbed: SavedState, disturbed: SavedState, again: Callable[[], SavedState]
     ) -> dict[int, Set[Part]]:
         def find(place: int) -> Set[Part]:
-            before, after = (_values(one, name, place) for one in (undisturbed, disturbed))
+            before, after = (_values(state, name, place) for state in (undisturbed, disturbed))
             return self.constants[name, place].find(before, after, lambda: _values(again(), name, place))
 
-        return {place: found for owner, place in self.constants if owner == name and (found := find(place))}
+        return {place: parts for owner, place in self.constants if owner == name and (parts := find(place))}
 
 
 def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set[Part]]) -> Row:
@@ -185,10 +190,13 @@ def masks_of(
     start: SavedState | None = None,
     repeat: Callable[[Plan], SavedState] | None = None,
 ) -> Masks:
-    """Returns the columns that differ between two undisturbed runs, and those that the database counts. ``repeat`` does a run
-    as that of ``second`` was done, but with faults."""
+    """Builds the masks for comparing runs. They cover the columns that differ between the undisturbed runs ``first`` and
+    ``second``, and those whose numbers the database generates.
+
+    ``repeat`` does a run under the conditions of ``second``, but with faults.
+    """
     start = start or SavedState()
-    counted = {one for one in first.rowids if _counts_on(_values(start, *one), _values(first, *one))}
+    counted = {rowid for rowid in first.rowids if _counts_on(_values(start, *rowid), _values(first, *rowid))}
     given_out = first.given_out | second.given_out | counted | {key for key, to in first.refers.items() if to in counted}
     varying: set[tuple[str, int]] = set()
     for name in first.rows.keys() & second.rows.keys():
@@ -204,10 +212,10 @@ def masks_of(
         b = _values(second, *place)
         if all(a[id] == b[id] for id in ids):  # else chance or the clock chooses the row
             known[place] = ids
-    of_users = [one for one in sorted(varying) if not one[0].startswith(("call ", "event "))]
-    steady = [one for one in of_users if is_steady(first.column(*one), second.column(*one))]
+    of_users = [key for key in sorted(varying) if not key[0].startswith(("call ", "event "))]
+    steady = [key for key in of_users if is_steady(first.column(*key), second.column(*key))]
     constants = {
-        (name, place): Constants(*(_values(one, name, place) for one in (start, first, second)))
+        (name, place): Constants(*(_values(state, name, place) for state in (start, first, second)))
         for name, place in of_users
         if not _TOUCHED.search(first.columns[name][place])
     }
@@ -215,7 +223,8 @@ def masks_of(
 
 
 def _counts_on(start: Counter[str], end: Counter[str]) -> bool:
-    """Returns whether a run has added the number after the highest one, as SQLite does."""
+    """Returns whether the ids at the ``end`` of a run include the one after the highest id at its ``start``, which suggests
+    that SQLite generates them."""
     return bool(start) and str(max(map(int, start)) + 1) in end
 
 
@@ -243,27 +252,29 @@ def texts(row: Iterable[Any]) -> Row:
 
 
 def letters(saved_state: SavedState, stores: Sequence[Store]) -> Steps[None]:
-    """Adds open dead letters, and keys that wait for an operator or for a newer worker."""
+    """Adds two tables to ``saved_state``: the open dead letters, and the keys that wait for an operator or for a newer
+    worker."""
     dead: list[Row] = []
     waiting: list[Row] = []
     for store in stores:
         consumers = table(store, "consumers")
-        found = yield Sql(
+        result = yield Sql(
             f"select c.name, d.type, d.reason, d.key from {table(store, 'dead_letters')} d join {consumers} c "
             f"on c.id = d.consumer where d.state = 'open' order by d.id limit {ROWS_MAX}"
         )
-        dead += (texts(row) for row in found.rows)
-        found = yield Sql(
+        dead += (texts(row) for row in result.rows)
+        result = yield Sql(
             f"select c.name, h.key, h.state from {table(store, 'blocked_keys')} h join {consumers} c "
             f"on c.id = h.consumer limit {ROWS_MAX}"
         )
-        waiting += (texts(row) for row in found.rows)
+        waiting += (texts(row) for row in result.rows)
     saved_state.put(DEAD, ("consumer", "type", "reason", "key"), dead)
     saved_state.put(WAITING, ("consumer", "key", "state"), waiting)
 
 
 def events_out(saved_state: SavedState, broker: ExploredBroker, topics: Iterable[str]) -> None:
-    """Adds the published events, with one table per event type and topic. Each id is in it once, with key and fields."""
+    """Adds the published events to ``saved_state``, with one table per event type and topic. Each event id has one row, with
+    its key and fields."""
     rows: dict[str, list[dict[str, str]]] = {}
     seen: set[tuple[object, ...]] = set()
     for topic in topics:
@@ -278,9 +289,9 @@ def events_out(saved_state: SavedState, broker: ExploredBroker, topics: Iterable
                 seen.add(mark)
                 fields = {"key": _text(message.key), **_fields(message.body)}
                 rows.setdefault(f"event {message.type} on {topic}", []).append(fields)
-    for name, found in rows.items():
-        columns = list(dict.fromkeys(column for fields in found for column in fields))
-        saved_state.put(name, columns, (tuple(fields.get(c, "") for c in columns) for fields in found))
+    for name, events in rows.items():
+        columns = list(dict.fromkeys(column for fields in events for column in fields))
+        saved_state.put(name, columns, (tuple(fields.get(c, "") for c in columns) for fields in events))
 
 
 def _fields(body: bytes | None) -> Mapping[str, str]:
@@ -295,36 +306,38 @@ def _fields(body: bytes | None) -> Mapping[str, str]:
     return {str(name): json.dumps(part, sort_keys=True) for name, part in value.items()}
 
 
-def said_by(saved_state: SavedState, messages: Sequence[str], one: str) -> tuple[Set[str], Set[str]]:
-    """Returns the texts in the event that reports call ``one`` (``order.paid #2``), and the texts in the others.
+def said_by(saved_state: SavedState, messages: Sequence[str], label: str) -> tuple[Set[str], Set[str]]:
+    """Returns the string values in the published event that reports call ``label`` (such as ``order.paid #2``), and the string
+    values in the other events of its type.
 
-    ``messages`` are all of that type, in order of publication. Returns None if the event cannot be found.
+    ``messages`` are the labels of all events of that type, in order of publication. Both sets are empty if the event cannot be
+    found.
     """
-    event = f"event {one.rpartition(' #')[0]} on "
-    rows = [row for name, found in saved_state.rows.items() if name.startswith(event) for row in found]
+    event = f"event {label.rpartition(' #')[0]} on "
+    rows = [row for name, table_rows in saved_state.rows.items() if name.startswith(event) for row in table_rows]
     if len(rows) != len(messages):
         return frozenset(), frozenset()
-    said = {
+    strings = {
         message: {_text(json.loads(value)) for value in row[1:] if value.startswith('"')}
         for message, row in zip(messages, rows, strict=True)
     }
-    return said.pop(one), frozenset().union(*said.values())
+    return strings.pop(label), frozenset().union(*strings.values())
 
 
 def keys_of_once(stores: Sequence[Store]) -> Steps[Set[str]]:
     """Returns the idempotency keys that ``ctx.once`` has generated."""
     keys: set[str] = set()
     for store in stores:
-        found = yield Sql(f"select key from {table(store, 'effects')} limit {ROWS_MAX}")
-        keys.update(str(row[0]) for row in found.rows)
+        result = yield Sql(f"select key from {table(store, 'effects')} limit {ROWS_MAX}")
+        keys.update(str(row[0]) for row in result.rows)
     return keys
 
 
 def outside_calls(saved_state: SavedState, calls: Iterable[OutsideCall], once: Set[str] = frozenset()) -> None:
-    """Adds the outside calls, with one table per port and method.
+    """Adds the calls to other systems to ``saved_state``, with one table per port and method.
 
-    Calls with the same key and arguments count once, others as their ``effect`` says. Calls that only read are left out.
-    ``once`` has keys that are certainly idempotency keys.
+    Calls with the same idempotency key and arguments count once, others as their ``effect`` says. Calls that only read are left
+    out. ``once`` has keys that are certainly idempotency keys.
     """
     counted: dict[object, OutsideCall] = {}
     for number, call in enumerate(calls):
@@ -335,6 +348,6 @@ def outside_calls(saved_state: SavedState, calls: Iterable[OutsideCall], once: S
     rows: dict[str, list[dict[str, str]]] = {}
     for call in counted.values():
         rows.setdefault(f"call {call.name}", []).append({KEY: call.key or NO_KEY, **dict(call.arguments)})
-    for name, found in rows.items():
-        columns = list(dict.fromkeys(column for given in found for column in given))
-        saved_state.put(name, columns, (tuple(given.get(c, "") for c in columns) for given in found))
+    for name, call_rows in rows.items():
+        columns = list(dict.fromkeys(column for fields in call_rows for column in fields))
+        saved_state.put(name, columns, (tuple(fields.get(c, "") for c in columns) for fields in call_rows))

@@ -14,20 +14,23 @@ __all__ = ["Snapshot", "TooManyRows", "check_size"]
 
 
 class TooManyRows(ConfigError):
-    """A table has more than ``ROWS_MAX`` rows."""
+    """Raised if a table has more than ``ROWS_MAX`` rows, which is too many to copy and compare."""
 
 
 @dataclass(slots=True)
 class Snapshot:
+    """A copy of the user's database, held as the steps that recreate it in the scratch database."""
+
     steps: list[Callable[[Any], object]] = field(default_factory=list)
-    """Each gets a connection of the driver, in autocommit mode."""
+    """Functions that recreate the tables and rows. Each gets a driver connection in autocommit mode."""
     left_out: list[str] = field(default_factory=list)
-    """What could not be read or made, and why. The code may well not need it."""
+    """What could not be read or recreated, and why. The checked code may well not need it."""
     environment: dict[str, str] = field(default_factory=dict)
-    """Variables that give connections the settings of the database."""
+    """Environment variables that give new connections the settings of the original database."""
 
     def write(self, connection: Any) -> None:
-        """Raises ConfigError if the scratch database refuses a row or a table, and StoreUnavailable if it is full or gone."""
+        """Recreates the copied database through ``connection``. Raises ConfigError if the scratch database refuses a row or a
+        table, and StoreUnavailable if it is full or gone."""
         for step in self.steps:
             try:
                 step(connection)

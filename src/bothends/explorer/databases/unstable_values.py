@@ -27,7 +27,8 @@ class Column(NamedTuple):
 
 
 def is_steady(first: Column, second: Column) -> bool:
-    """Returns whether two undisturbed runs have dates as far ahead, and lists as long."""
+    """Returns whether a column's values in two undisturbed runs are roughly alike: dates lie equally far ahead, and JSON lists
+    are equally long."""
     later = second.began - first.began
     return all(abs(b - a - later) <= _CALENDAR for a, b in _pairs(date_in, first, second)) and all(
         a == b for a, b in _pairs(_length, first, second)
@@ -35,7 +36,8 @@ def is_steady(first: Column, second: Column) -> bool:
 
 
 def change(undisturbed: Column, disturbed: Column) -> tuple[str, str] | None:
-    """Describes a value of each run, if they differ by more than the time that the runs took explains."""
+    """Compares a varying column roughly between two runs. Returns a date or list length of each run if they differ by more than
+    the duration of the runs explains, else None."""
     horizon = max(undisturbed.ended, disturbed.ended) + _CALENDAR
     for a, b in _pairs(date_in, undisturbed, disturbed):
         if min(a, b) > horizon and abs(b - a) > horizon - undisturbed.began:
@@ -44,20 +46,21 @@ def change(undisturbed: Column, disturbed: Column) -> tuple[str, str] | None:
 
 
 def _pairs(measure: Callable[[str], T | None], first: Column, second: Column) -> Iterator[tuple[T, T]]:
-    """Pairs the measures of the values that only one run has, by size."""
+    """Applies ``measure`` to the values that only one of the two runs has, and pairs the results in sorted order. Yields
+    nothing if their numbers differ."""
     a, b = (
-        sorted(found for found in map(measure, own.elements()) if found is not None)
-        for own in (first.values - second.values, second.values - first.values)
+        sorted(size for size in map(measure, unmatched.elements()) if size is not None)
+        for unmatched in (first.values - second.values, second.values - first.values)
     )
     if len(a) == len(b):
         yield from zip(a, b, strict=True)
 
 
 def date_in(text: str) -> date | None:
-    """Returns the day of a date or a time."""
+    """Returns the day in the text form of a date or datetime value, or None if ``text`` is neither."""
     try:
-        return date(*map(int, found.groups())) if (found := _DATE.match(text)) else None
-    except ValueError:  # it only looks like one
+        return date(*map(int, match.groups())) if (match := _DATE.match(text)) else None
+    except ValueError:  # The text only looks like a date.
         return None
 
 
@@ -81,11 +84,11 @@ def _count(value: object) -> int:
     count = 0
     waiting = [value]
     while waiting:
-        if isinstance(one := waiting.pop(), dict):
-            waiting += one.values()
-        elif isinstance(one, list):
-            count += len(one)
-            waiting += one
+        if isinstance(node := waiting.pop(), dict):
+            waiting += node.values()
+        elif isinstance(node, list):
+            count += len(node)
+            waiting += node
     return count
 
 

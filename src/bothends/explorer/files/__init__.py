@@ -1,1 +1,1 @@
-"""Stands in for the file system: the checked code changes a scratch folder that lies over the user's files."""
+"""Simulates the file system: the checked code changes copies in a scratch folder that overlays the user's files."""

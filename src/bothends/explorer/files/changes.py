@@ -1,4 +1,4 @@
-"""Makes the changes of files steps of a run, and describes the files at its end for comparison."""
+"""Records file changes as steps of a run, and describes the changed files at its end for comparison."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from bothends.testing.stand_ins import Effect, OutsideCall, Role
 __all__ = ["FILES", "KEEPS", "Changes", "only_files_are_doubled"]
 
 FILES = "changed files"
-"""The name of the table in a saved state."""
+"""The name of the table that lists the changed files in a saved state."""
 KEEPS = "keeps"
-"""The kind of occurrence that names the folder of a change which is taken for no work."""
+"""The kind of timeline event that names the folder of a change which is not compared, such as one in a cache."""
 _COLUMNS = ("path", "content", "lines")
 _DELETED = "‹deleted›"
-_PASSING = re.compile(r"(\.(tmp|temp|part|partial|lock|pid)|~)$")
-"""Files that serve a write. A crash may leave them behind."""
+_TRANSIENT = re.compile(r"(\.(tmp|temp|part|partial|lock|pid)|~)$")
+"""Matches temporary and lock files that only serve a write. A crash may leave them behind."""
 _CACHE = re.compile(r"(^\.?|[-_])caches?$", re.IGNORECASE)
 _OWN_FOLDER = re.compile(r"^\.|^(site|dist)-packages$")
 _OWN_MODULE = re.compile("cache|session|telemetry")
@@ -40,7 +40,8 @@ _TEXT_MAX = 10_000_000
 
 
 class Changes:
-    """The changes of one run. ``ignore`` has paths, folders and patterns; ``ignored`` gets those of them that apply."""
+    """Records the file changes of one run, and injects faults into them. ``ignore`` has paths, folders and patterns that are
+    not compared; those that match are added to ``ignored``."""
 
     def __init__(
         self, overlay: Overlay, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]
@@ -68,7 +69,8 @@ class Changes:
         return True
 
     def happens_once(self, folder: str) -> bool:
-        """Returns whether the folder that is made now is made by code whose memory no run resets."""
+        """Returns whether ``folder`` is being created by an import or by a library for itself. No run resets the memory of such
+        code, so it will not create the folder again."""
         return _is_importing() or self._is_for_a_library(f"{folder}/a file")
 
     def _is_for_a_library(self, path: str) -> bool:
@@ -84,7 +86,8 @@ class Changes:
         return os.path.relpath(path, os.path.commonpath([path, self._home])).split("/")[:-1]
 
     def step(self, verb: str, *paths: str) -> None:
-        """Records that the code will ``write``, ``append`` to, ``rename`` or ``delete`` a path. Raises the planned error.
+        """Records that the code is about to ``write``, ``append`` to, ``rename`` or ``delete`` a path, and injects the fault
+        that is planned there.
 
         After a planned crash the code goes on to its next step, since it fills a file only after it has opened it.
         """
@@ -96,11 +99,11 @@ class Changes:
         arguments = tuple(zip(("path", "to"), map(self._relative, named), strict=False))
         recording = self.recording
         author = (recording.consumer, recording.message)
-        is_lost = verb == "delete" and self._authors.get(named[0]) != author and not _PASSING.search(named[0])
+        is_lost = verb == "delete" and self._authors.get(named[0]) != author and not _TRANSIENT.search(named[0])
         role = Role.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
         call = OutsideCall(f"file.{verb}", None, arguments, False, effect=Effect.FILE, role=role)
-        given = ", ".join(f"{name}={shown(name, value)}" for name, value in arguments)
-        fault = recording.arrive(Kind.CALL, f"{call.name}({given})", users=True, durable=True, call=call)
+        description = ", ".join(f"{name}={shown(name, value)}" for name, value in arguments)
+        fault = recording.arrive(Kind.CALL, f"{call.name}({description})", users=True, durable=True, call=call)
         if fault is Fault.FAILS:
             raise OSError(errno.ENOSPC, "the disk is full (made by the crash explorer)")
         self._authors |= dict.fromkeys(named, author)
@@ -111,18 +114,22 @@ class Changes:
                 recording.die()
 
     def stop_if_dead(self, folder: str) -> None:
-        """Raises Crash if a dead process would remove a folder, which is no step but may be a lock."""
+        """Raises Crash if a dead process would remove a folder. The removal is not a recorded step, but the folder may be a
+        lock."""
         if self.recording.dead and not self._is_temporary(folder) and self._is_work(folder):
             raise Crash
 
     def _is_temporary(self, path: str) -> bool:
-        """Returns whether ``tempfile`` has made the name, which differs in each run."""
+        """Returns whether ``tempfile`` generated the name of ``path``, which then differs in each run."""
         return self._guard.is_temporary(path) or path.startswith(tuple(self._guard.made))
 
     def _is_ignored(self, path: str) -> bool:
         for name in self._ignore:
             pattern = os.path.normpath(name)
-            if any(fnmatchcase(one, pattern) or fnmatchcase(one, f"{pattern}/*") for one in (path, self._relative(path))):
+            if any(
+                fnmatchcase(spelling, pattern) or fnmatchcase(spelling, f"{pattern}/*")
+                for spelling in (path, self._relative(path))
+            ):
                 self._ignored.add(name)
                 return True
         return False
@@ -133,13 +140,13 @@ class Changes:
     # The end of the run
 
     def save(self, saved_state: SavedState) -> None:
-        """Adds the files that the code's work has changed, if there are any."""
+        """Adds a table of the files that the checked code has changed to ``saved_state``, if there are any."""
         if rows := list(self._rows()):
             saved_state.put(FILES, _COLUMNS, rows)
 
     def _rows(self) -> Iterator[Row]:
         for path in self._overlay.touched():
-            if not self._has_author(path) or self._is_temporary(path) or _PASSING.search(path):
+            if not self._has_author(path) or self._is_temporary(path) or _TRANSIENT.search(path):
                 continue
             before = _read(path)
             after = _read(self._overlay.locate(path))
@@ -160,7 +167,8 @@ class Changes:
 
 
 def only_files_are_doubled(differences: Sequence[Difference]) -> bool:
-    """Returns whether a file is doubled, and all other differences are rows that name the copy."""
+    """Returns whether a run has duplicated a file or its appended lines, and all other differences are rows that name that
+    file."""
     names = [os.path.basename(path) for difference in differences for path in _doubled_paths(difference)]
     others = [str(difference.surplus) for difference in differences if difference.table != FILES]
     return bool(names) and all(any(name in rows for name in names if name != MASKED) for rows in others)
@@ -194,7 +202,8 @@ def _read(path: str) -> tuple[int, bytes] | None:
 
 
 def _described(content: tuple[int, bytes] | None, *, is_new: bool) -> str:
-    """Describes a file without showing it. Archives and documents hold the real time, so a new one only has to exist."""
+    """Describes a file by its size and hash, without showing its content. Archives and documents contain the real time, so a
+    new binary file is only described as existing."""
     if content is None:
         return _DELETED
     size, start = content

@@ -48,22 +48,23 @@ _CHANGING: dict[Plain, str] = {
 }
 """The functions of ``os`` that each operation carries out."""
 _BUILT_IN = ("posix", "_io")
-"""Python imports through these modules, and so always from the real files."""
+"""The modules that are never patched. Python imports through them, and so always from the real files."""
 
 
 class _Present:
-    """Holds the operations of the present run. A module that is imported during a check keeps the replacements for good."""
+    """Holds the file operations of the current run. The patched functions look them up here, because a module that is imported
+    during a check keeps those functions for good."""
 
     operations: Operations | None = None
 
 
 class _Thread(threading.local):
     is_operating = False
-    """Whether this thread is within an operation, which needs the original functions."""
+    """Whether this thread is inside an overlay operation, which needs the original file functions."""
 
 
 class _Pauses:
-    """Counts the pauses of the collector, which all threads share."""
+    """Counts the nested pauses of the garbage collector, which all threads share."""
 
     lock = threading.RLock()
     count = 0
@@ -71,13 +72,13 @@ class _Pauses:
 
 
 _PAUSES = _Pauses()
-_PRESENT = _Present()
+_CURRENT = _Present()
 _THREAD = _Thread()
 
 
 def _operations(*, reads: bool) -> Operations | None:
-    """Returns None if the original function will do."""
-    operations = _PRESENT.operations
+    """Returns the overlay operations that a file function must use now, or None if the original function will do."""
+    operations = _CURRENT.operations
     if operations is None or _THREAD.is_operating or (reads and operations.overlay.is_empty):
         return None
     return operations if operations.guard.works_for_handlers() else None
@@ -85,7 +86,8 @@ def _operations(*, reads: bool) -> Operations | None:
 
 @contextmanager
 def _pausing_collector() -> Iterator[None]:
-    """Is for the times when files have no stand-in. The collector may start at any allocation, and a finalizer may write."""
+    """Disables the garbage collector within the block, while file functions bypass the overlay. The collector may start at any
+    allocation, and a finalizer could then write to a real file."""
     with _PAUSES.lock:
         was_enabled = gc.isenabled()
         gc.disable()
@@ -101,7 +103,8 @@ def _pausing_collector() -> Iterator[None]:
 
 
 class _Replacement:
-    """Like a built-in function it is not bound as a method, and is found in sets such as ``os.supports_dir_fd``."""
+    """Replaces one of Python's file functions, and sends its calls to the overlay during a run. Like a built-in function it is
+    not bound as a method, and it is found in sets such as ``os.supports_dir_fd``."""
 
     def __init__(self, plain: Plain, operation: Plain, *, reads: bool = False) -> None:
         functools.update_wrapper(self, plain)
@@ -138,7 +141,8 @@ def _open_file(
     closefd: bool = True,
     opener: Callable[[Any, int], int] | None = None,
 ) -> object:
-    """Is ``open``, by way of ``os.open``. The guard hears the name that ``open`` is given, so that is a harmless one."""
+    """Implements the built-in ``open`` through ``os.open``, which uses the overlay. The guard sees the name that the original
+    ``open`` gets, so that is given ``os.devnull``."""
     if isinstance(file, int) or (operations.overlay.is_empty and set(mode) <= set("rbt")):
         return plain(file, mode, buffering, encoding, errors, newline, closefd, opener)
     name = os.fspath(file)
@@ -166,11 +170,11 @@ def _replacements() -> Iterator[_Replacement]:
         yield _Replacement(fcntl.flock, Operations.flock)
     for table in (_READING, _CHANGING):
         for operation, names in table.items():
-            for plain in filter(None, (getattr(os, name, None) for name in names.split())):
-                yield _Replacement(plain, operation, reads=table is _READING)
+            for original in filter(None, (getattr(os, name, None) for name in names.split())):
+                yield _Replacement(original, operation, reads=table is _READING)
 
 
-_REPLACEMENTS = {id(one.plain): one for one in _replacements()}
+_REPLACEMENTS = {id(replacement.plain): replacement for replacement in _replacements()}
 
 
 def _replace_in_modules(put: Put) -> None:
@@ -184,17 +188,17 @@ def _replace_in_modules(put: Put) -> None:
 
 def _replace_in_classes(put: Put, undo: ExitStack) -> None:
     """Replaces the functions that classes of the standard library keep as static methods or as defaults."""
-    for kind in [one for module in (glob, tempfile) for one in vars(module).values() if isinstance(one, type)]:
-        for name, value in list(vars(kind).items()):
+    for cls in [member for module in (glob, tempfile) for member in vars(module).values() if isinstance(member, type)]:
+        for name, value in list(vars(cls).items()):
             if isinstance(value, staticmethod) and id(value.__func__) in _REPLACEMENTS:
-                put(kind, name, _REPLACEMENTS[id(value.__func__)])
+                put(cls, name, _REPLACEMENTS[id(value.__func__)])
             elif isinstance(value, FunctionType) and value.__defaults__:
                 undo.callback(setattr, value, "__defaults__", value.__defaults__)
-                value.__defaults__ = tuple(_REPLACEMENTS.get(id(one), one) for one in value.__defaults__)
+                value.__defaults__ = tuple(_REPLACEMENTS.get(id(default), default) for default in value.__defaults__)
 
 
 class Files:
-    """The stand-in for files in all runs of a check."""
+    """Installs the file overlay for a whole check, and resets it between runs."""
 
     def __init__(self) -> None:
         self._overlay = Overlay()
@@ -208,7 +212,7 @@ class Files:
 
     @contextmanager
     def installed(self, open_before: Sequence[str] = ()) -> Iterator[None]:
-        """Replaces the functions within the block. On Windows it does nothing, and the guard refuses changes."""
+        """Patches Python's file functions within the block. On Windows it patches nothing, and the guard refuses changes."""
         with diverted(open_before), replacing() as put, ExitStack() as undo, self._between_runs:
             if os.name == "posix":
                 _replace_in_modules(put)
@@ -221,7 +225,7 @@ class Files:
                 self._finalize_objects(generation=2)
 
     def start(self, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]) -> Changes:
-        """Begins a run, with the user's files as they are."""
+        """Starts a run with an empty overlay over the user's files, and returns the tracker of its changes."""
         self.stop()
         self._overlay.clear()
         self._home = os.getcwd()
@@ -230,39 +234,41 @@ class Files:
         for folder in self._folders:
             self._overlay.make_folder(folder)
         changes = Changes(self._overlay, recording, guard, ignore, ignored)
-        _PRESENT.operations = Operations(self._overlay, changes, guard, self._folders)
+        _CURRENT.operations = Operations(self._overlay, changes, guard, self._folders)
         self._between_runs.close()
         return changes
 
     @contextmanager
     def importing(self) -> Iterator[None]:
-        """Lets a change of the working directory within the block last, since no run imports that module again."""
+        """Surrounds an import, and keeps a change of the working directory that it makes, since no later run imports that
+        module again."""
         before = os.getcwd()
         yield
         if os.getcwd() != before:
             self._home = os.getcwd()
 
     def end_process(self) -> None:
-        """Does what the operating system does when the user's process ends."""
-        if _PRESENT.operations is not None:
-            _PRESENT.operations.locks.release()
+        """Releases file locks and resets the working directory, as the end of the user's process would."""
+        if _CURRENT.operations is not None:
+            _CURRENT.operations.locks.release()
             os.chdir(self._home)
 
     def stop(self) -> None:
-        """Makes the functions use the real files again."""
+        """Ends a run, so that the patched file functions use the real files again."""
         self.end_process()
         self._between_runs.enter_context(_pausing_collector())
-        operations, _PRESENT.operations = _PRESENT.operations, None
+        operations, _CURRENT.operations = _CURRENT.operations, None
         if operations is not None and not self._overlay.is_empty:
             self._finalize_objects(generation=1)
 
     def _finalize_objects(self, generation: int) -> None:
-        """Collects what a dead process has left open, such as a ``shelve``, and throws away what that writes as it closes."""
+        """Garbage-collects what a dead process has left open, such as a ``shelve``, and discards what those objects write as
+        they close."""
         if (guard := self._guard) is not None:
             overlay = Overlay()
-            _PRESENT.operations = Operations(overlay, Changes(overlay, Recording({}), guard, (), set()), guard, {})
+            _CURRENT.operations = Operations(overlay, Changes(overlay, Recording({}), guard, (), set()), guard, {})
             try:
                 gc.collect(generation)
             finally:
-                _PRESENT.operations = None
+                _CURRENT.operations = None
                 overlay.clear()

@@ -16,17 +16,18 @@ __all__ = ["Locks"]
 
 
 class Locks:
-    """The locks of one run."""
+    """Tracks the ``flock`` locks that the checked code takes in one run."""
 
     def __init__(self, recording: Recording) -> None:
         self._recording = recording
         self._taken: dict[int, os.stat_result] = {}
-        """The files by descriptor, which the code may have closed since."""
+        """The locked files by descriptor. The code may have closed a descriptor since."""
         self._refused: set[tuple[bool, int]] = set()
-        """Each party of a meeting that has found a file locked, with the inode."""
+        """The failed attempts to lock a file, as (whether the second of two concurrent messages made it, inode)."""
 
     def flock(self, plain: Callable[[int, int], None], file: int | IO[Any], operation: int) -> None:
-        """Gives the run up if one of two simultaneous messages waits for the other: by blocking, or by trying again."""
+        """Locks a file with the original ``flock``. Abandons the run if one of two concurrent messages would wait for the
+        other's lock, by blocking or by trying again."""
         descriptor = file if isinstance(file, int) else file.fileno()
         status = os.fstat(descriptor)
         recording = self._recording
@@ -42,7 +43,7 @@ class Locks:
         self._taken[descriptor] = status
 
     def release(self) -> None:
-        """Releases all, as the end of a process does."""
+        """Releases all file locks, as the end of a process does."""
         taken, self._taken = self._taken, {}
         for descriptor, status in taken.items():
             with suppress(OSError):  # it is closed

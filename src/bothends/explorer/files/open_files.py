@@ -1,4 +1,4 @@
-"""Leads the file objects that were open for writing before the check to copies, since they never meet the overlay."""
+"""Redirects file objects that were open for writing before the check to copies, since their writes bypass the overlay."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ _BUFFERED = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
 def flush_open_files() -> None:
-    """Writes out what the buffers of files with a name hold."""
-    for file in [one for one in gc.get_objects() if type(one) in _BUFFERED]:
+    """Flushes the buffers of all open, seekable file objects that were opened by name."""
+    for file in [instance for instance in gc.get_objects() if type(instance) in _BUFFERED]:
         with suppress(ValueError, OSError, AttributeError):  # it is closed, detached or full, or no file
             if not isinstance(file.name, int) and file.seekable():
                 file.flush()
@@ -40,11 +40,14 @@ def diverted(paths: Sequence[str]) -> Iterator[None]:
 
 
 def _find_open_files(paths: Sequence[str]) -> list[io.FileIO]:
-    """Leaves out logs, and files that were made from a descriptor, such as pytest's copies of the standard streams."""
+    """Returns the raw file objects that are open for writing at one of ``paths``. Leaves out logs, and files that were made
+    from a descriptor, such as pytest's copies of the standard streams."""
     objects = gc.get_objects() if any(map(os.path.isabs, paths)) else []
-    logs = [getattr(one, "stream", None) for one in objects if issubclass(type(one), logging.StreamHandler)]
+    logs = [getattr(handler, "stream", None) for handler in objects if issubclass(type(handler), logging.StreamHandler)]
     raw_logs = [log.buffer.raw for log in logs if type(log) is io.TextIOWrapper and type(log.buffer) is io.BufferedWriter]
-    files = [one for one in objects if type(one) is io.FileIO and not one.closed and one.writable() and one not in raw_logs]
+    files = [
+        file for file in objects if type(file) is io.FileIO and not file.closed and file.writable() and file not in raw_logs
+    ]
     return [file for file in files if not isinstance(file.name, int) and path_of(file.fileno()) in paths]
 
 
@@ -65,7 +68,8 @@ def _writing_to_copy(file: io.FileIO) -> Iterator[None]:
 
 
 def _open_copy(file: io.FileIO) -> io.FileIO:
-    """Returns the real file for reading if it is too large, so that writes fail."""
+    """Opens a temporary copy of ``file`` for writing. If the file is too large to copy, opens the real one read-only, so that
+    writes fail."""
     path = path_of(file.fileno())
     size = os.fstat(file.fileno()).st_size
     if file.readable() and size > BYTES_MAX:

@@ -26,7 +26,8 @@ _FOLDERS_MAX = 100
 
 
 class Operations:
-    """``folders`` gets those that the code will not make again in a later run."""
+    """Implements the functions of ``os`` on top of the overlay. Folders that the code creates once, and will not create again
+    in a later run, are added to ``folders``."""
 
     def __init__(self, overlay: Overlay, changes: Changes, guard: OutsideGuard, folders: dict[str, None]) -> None:
         self.overlay = overlay
@@ -42,7 +43,7 @@ class Operations:
         return self.overlay.resolve(name if folder is None else os.path.join(path_of(folder), name), follow=follow)
 
     def _is_real(self, path: str) -> bool:
-        """Returns whether a path is changed where it is: a device, a temporary file of the system's, or a log."""
+        """Returns whether changes to ``path`` bypass the overlay: it is a device, a temporary file of the system, or a log."""
         is_allowed = path.startswith(SPECIAL) or self.guard.is_temporary(path) or is_logging()
         return is_allowed and not self.overlay.is_covered(path)
 
@@ -73,20 +74,21 @@ class Operations:
         return _like(path, self.overlay.original_of(str(self.inspect(plain, path, dir_fd=dir_fd))))
 
     def listdir(self, plain: Plain, path: Named | int | None = None) -> list[str | bytes]:
-        given = "." if path is None else path
-        with _naming(given):
-            return [_like(given, name) for name in self.overlay.names_in(self._resolve(given))]
+        target = "." if path is None else path
+        with _naming(target):
+            return [_like(target, name) for name in self.overlay.names_in(self._resolve(target))]
 
     def scandir(self, plain: Plain, path: Named | int | None = None) -> object:
-        given = "." if path is None else path
-        folder = self._resolve(given)
-        if not self.overlay.has_changed(folder) and self._is_reached_as_it_is(given, folder):
+        target = "." if path is None else path
+        folder = self._resolve(target)
+        if not self.overlay.has_changed(folder) and self._resolves_without_overlay(target, folder):
             return plain(path)
-        with _naming(given):
-            return _Entries([_Entry(given, folder, name) for name in self.overlay.names_in(folder)])
+        with _naming(target):
+            return _Entries([_Entry(target, folder, name) for name in self.overlay.names_in(folder)])
 
-    def _is_reached_as_it_is(self, given: Named | int, resolved: str) -> bool:
-        """Returns whether the way to a real path passes no new link or folder."""
+    def _resolves_without_overlay(self, given: Named | int, resolved: str) -> bool:
+        """Returns whether the path that the code has ``given`` leads to ``resolved`` in the real file system too, without a
+        link or folder that exists only in the overlay."""
         return isinstance(given, int) or os.fsdecode(os.path.realpath(given)) == resolved
 
     # Changing
@@ -112,7 +114,8 @@ class Operations:
             plain(self._cover(resolved), length)
 
     def mark(self, plain: Plain, path: Named | int, *more: object, dir_fd: int | None = None, **options: object) -> None:
-        """Changes a mode, an owner or a time. The user's folders keep theirs, since they would have to be copied."""
+        """Changes the mode, owner or times of a path in the overlay. The user's folders are left unchanged, since they would
+        have to be copied."""
         if isinstance(path, int):
             plain(path, *more, **options)
             return
@@ -190,7 +193,7 @@ def _error(number: int, path: Named) -> OSError:
 
 @contextmanager
 def _naming(path: Named | int, other: Named | None = None) -> Iterator[None]:
-    """Makes an error name the paths that the code has given, and not their copies."""
+    """Makes an OSError within the block name the paths that the code passed, and not their copies in the overlay."""
     try:
         yield
     except OSError as error:
@@ -202,7 +205,7 @@ def _naming(path: Named | int, other: Named | None = None) -> Iterator[None]:
 
 
 def _like(given: Named | int, name: str) -> str | bytes:
-    """Returns a name as bytes if the code has given bytes."""
+    """Returns ``name`` as bytes if the path that the code has ``given`` is bytes, as the functions of ``os`` do."""
     return os.fsencode(name) if not isinstance(given, int) and isinstance(os.fspath(given), bytes) else name
 
 
@@ -212,7 +215,8 @@ def _is_no_file(path: str) -> bool:
 
 
 class _Entry:
-    """Is ``os.DirEntry`` for a folder with changes. The code calls it, so ``os`` reads from the overlay."""
+    """Replaces ``os.DirEntry`` for a folder with changes. The checked code calls its methods, so their ``os`` calls read from
+    the overlay."""
 
     def __init__(self, given: Named | int, folder: str, name: str) -> None:
         self.name = _like(given, name)
@@ -242,7 +246,7 @@ class _Entry:
 
 
 class _Entries:
-    """Is the result of ``os.scandir``."""
+    """Replaces the iterator that ``os.scandir`` returns, for a folder with changes."""
 
     def __init__(self, entries: list[_Entry]) -> None:
         self._entries = iter(entries)

@@ -22,7 +22,7 @@ BYTES_MAX = 200_000_000
 ENTRIES_MAX = 10_000
 """The most that one run copies of the user's files and folders."""
 SPECIAL = ("/dev/", "/proc/")
-"""Their links lead to open files, and are left to the kernel."""
+"""Folders whose links lead to open files. The overlay leaves resolving them to the kernel."""
 _LINKS_MAX = 40
 
 
@@ -31,7 +31,8 @@ class TooLarge(Exception):
 
 
 class Overlay:
-    """Its methods take paths that ``resolve`` has returned."""
+    """A copy-on-write layer over the real file system, kept in a scratch folder. Its methods take paths that ``resolve`` has
+    returned."""
 
     def __init__(self) -> None:
         self._parent = os.path.realpath(tempfile.gettempdir())
@@ -45,7 +46,7 @@ class Overlay:
         return self._scratch is None
 
     def clear(self) -> None:
-        """Undoes all changes."""
+        """Discards all changes, and deletes the scratch folder."""
         scratch, self._scratch = self._scratch, None
         self._covered = set()
         self._entries = self._bytes = 0
@@ -59,7 +60,7 @@ class Overlay:
         return self._scratch.name + path
 
     def original_of(self, path: str) -> str:
-        """Is the inverse of ``copy_of``. Returns any other path as it is."""
+        """Returns the real path that a path in the scratch folder is a copy of, and any other path unchanged."""
         scratch = self._scratch
         return path.removeprefix(scratch.name) if scratch is not None and path.startswith(f"{scratch.name}/") else path
 
@@ -92,7 +93,7 @@ class Overlay:
         return bool(path)
 
     def locate(self, path: str) -> str:
-        """Returns where a path is read."""
+        """Returns the location from which ``path`` is read: its copy if it has been changed, else the real path."""
         return self.copy_of(path) if self.is_covered(path) else path
 
     def has_changed(self, folder: str) -> bool:
@@ -113,7 +114,8 @@ class Overlay:
     # Changing
 
     def cover(self, path: str) -> str:
-        """Returns where a path is changed, after copying what is there. Raises TooLarge."""
+        """Copies ``path`` into the scratch folder unless that is done already, and returns the copy's location, where it can be
+        changed. Raises OverlayTooLarge."""
         copy = self.copy_of(path)
         folder = os.path.dirname(path)
         if self.is_covered(path):
@@ -134,7 +136,8 @@ class Overlay:
             os.mkdir(self.cover(path))
 
     def link_target(self, target: str) -> str:
-        """Returns what a link in the scratch folder holds, so that nobody follows it to a real file."""
+        """Returns the target for a symbolic link in the scratch folder. An absolute target is redirected there, so that the
+        link leads to no real file."""
         return self.copy_of(target) if os.path.isabs(target) else target
 
     def _copy(self, path: str, copy: str) -> None:

@@ -23,7 +23,8 @@ def scratch_folder(purpose: str, parent: str | None = None) -> TemporaryDirector
 
 
 def abandon_folders() -> None:
-    """Keeps the lock, so that no further folder is made."""
+    """Deletes all scratch folders when the process is about to exit without its normal clean-up. It never releases the lock, so
+    that no further folder is created."""
     _LOCK.acquire()
     for folder in list(_MADE):
         if (guard := GUARDS.now) is not None:  # the folder may be older than the guard

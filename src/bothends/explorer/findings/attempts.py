@@ -21,30 +21,30 @@ __all__ = ["Attempts", "Commit", "attempts_at", "commits_in", "subject_named", "
 
 _GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
 _KEYWORDS = {"set", "of", "nowait", "skip"}
-"""They follow UPDATE in an upsert or a lock."""
+"""SQL keywords that follow UPDATE in an upsert or a locking clause, and are not table names."""
 
 
 class Commit(NamedTuple):
-    """The step at which writes, or a call, have taken effect."""
+    """The recorded ``step`` at which database writes or an outside call took effect, and the tables or calls affected."""
 
     step: Boundary
     subjects: frozenset[str]
 
 
 def subject_named(name: str) -> str:
-    """Returns the subject of a difference. Statements name a table with or without its schema."""
+    """Normalises the name of a table or outside call for comparison. It drops a table's schema, which statements may omit."""
     return name if name.startswith("call ") else name.rpartition(".")[2].lower()
 
 
 def subjects_of(steps: Iterable[Boundary]) -> frozenset[str]:
     """Returns the tables and calls that the user's code touches in these steps."""
-    found: set[str] = set()
+    subjects: set[str] = set()
     for b in steps:
         if b.call is not None:
-            found.add(FILES if b.call.effect is Effect.FILE else f"call {b.call.name}")
+            subjects.add(FILES if b.call.effect is Effect.FILE else f"call {b.call.name}")
         elif b.users and b.kind is Kind.SQL:
-            found.update(map(subject_named, tables_in(b.text) - _KEYWORDS))
-    return frozenset(found)
+            subjects.update(map(subject_named, tables_in(b.text) - _KEYWORDS))
+    return frozenset(subjects)
 
 
 def commits_in(steps: Iterable[Boundary], plan: Plan) -> Iterator[Commit]:
@@ -65,25 +65,29 @@ def commits_in(steps: Iterable[Boundary], plan: Plan) -> Iterator[Commit]:
 
 @dataclass(frozen=True, slots=True)
 class Attempts:
-    """The steps for one message: in the undisturbed run, and in each attempt of a disturbed one."""
+    """The recorded steps for one message: ``usual`` in the undisturbed run, and ``made`` in each attempt of the run with the
+    faults of ``plan``."""
 
     usual: Sequence[Boundary]
     made: Sequence[Sequence[Boundary]]
     plan: Plan
 
     def left_out(self) -> list[Boundary]:
-        """Returns the effects of the undisturbed run that the last attempt does not have."""
+        """Returns the writes and outside calls of the undisturbed run that the last attempt at the message did not make."""
         left = Counter(map(_outline, filter(is_effect, self.made[-1])))
-        found = []
+        skipped = []
         for b in filter(is_effect, self.usual):
             left[_outline(b)] -= 1
             if left[_outline(b)] < 0:
-                found.append(b)
-        return found
+                skipped.append(b)
+        return skipped
 
     def find_mark(self, skipped: Boundary) -> Commit | None:
-        """Returns the commit of an earlier attempt which the last one meets in the database, just before it leaves out
-        ``skipped``. Returns None if there is none, or if it asks another system in between, such as a cache."""
+        """Finds the commit of an earlier attempt that made the last attempt skip the step ``skipped``: one to a table that the
+        last attempt touches just before.
+
+        Returns None if there is none, or if the last attempt asks another system in between, such as a cache.
+        """
         taken = set(map(_outline, self.made[-1]))
         earlier = [commit for steps in self.made[:-1] for commit in commits_in(steps, self.plan) if commit.step.call is None]
         for b in reversed(self.usual):
@@ -96,7 +100,7 @@ class Attempts:
         return None
 
     def halves(self) -> Iterator[tuple[frozenset[str], frozenset[str]]]:
-        """Yields what is committed and what is not, for each attempt that has stopped between two commits."""
+        """Yields the tables that were committed and those that were not, for each attempt that stopped between two commits."""
         usual = [commit.subjects for commit in commits_in(self.usual, {}) if commit.step.call is None]
         for steps in self.made[:-1]:
             done = [commit.subjects for commit in commits_in(steps, self.plan) if commit.step.call is None]
@@ -104,15 +108,18 @@ class Attempts:
                 yield frozenset().union(*done), frozenset().union(*rest)
 
     def repeats(self, subjects: Set[str]) -> bool:
-        """Returns whether several attempts have an effect on one of ``subjects``, or on anything if that is empty."""
+        """Returns whether more than one attempt took effect on one of ``subjects`` (tables or outside calls), or on anything if
+        that set is empty."""
         effects = (
-            [one for one in commits_in(steps, self.plan) if not subjects or one.subjects & subjects] for steps in self.made
+            [commit for commit in commits_in(steps, self.plan) if not subjects or commit.subjects & subjects]
+            for steps in self.made
         )
         return sum(map(bool, effects)) > 1
 
 
 def attempts_at(undisturbed: Recording, recording: Recording, consumer: str, struck: str) -> Attempts | None:
-    """Returns the attempts at the message ``struck`` if there are several, else those at another one that has several."""
+    """Splits a consumer's steps in ``recording`` into attempts. Returns the attempts at the message ``struck`` if there are
+    several, else those at another message that has several, else None."""
     made: dict[str, list[list[Boundary]]] = {}
     running: set[str] = set()
     for item in recording.in_order():
@@ -134,5 +141,5 @@ def attempts_at(undisturbed: Recording, recording: Recording, consumer: str, str
 
 
 def _outline(b: Boundary) -> tuple[bool, frozenset[str]]:
-    """Returns a step without its values."""
+    """Returns a step without its values: whether it changes something, and which tables or calls it touches."""
     return is_effect(b), subjects_of([b])

@@ -29,7 +29,8 @@ _ID = re.compile(r"/(?!v\d+(?:/|$))[^/]*\d[^/]*")
 
 
 class Wish(NamedTuple):
-    """Asks to accept the harms that begin with the words of ``start``, or all."""
+    """One ``--accept`` option: a request to add the harms whose text begins with ``start`` (or all harms) to the baseline, with
+    a ``reason``."""
 
     start: str
     reason: str
@@ -47,13 +48,16 @@ class Wish(NamedTuple):
 
     def fits(self, harm: str) -> bool:
         words = (f"{harm} ", f"{harm} ".removeprefix("call "))
-        return self.start == _ALL or any(one.startswith(f"{self.start} ") for one in words)
+        return self.start == _ALL or any(spelling.startswith(f"{self.start} ") for spelling in words)
 
 
 @dataclass(slots=True)
 class Baseline:
-    """``codes`` has the name in the file of each consumer and function of the exploration, and ``found_by`` that of the
-    exploration itself."""
+    """Tracks which harms of one exploration the baseline file (``entries``) or ``--accept`` (``wishes``) accepts.
+
+    ``codes`` maps each consumer and function of the exploration to its name in the file. ``found_by`` is the name of the
+    exploration itself.
+    """
 
     entries: Sequence[Entry] = ()
     wishes: Sequence[Wish] = ()
@@ -70,41 +74,43 @@ class Baseline:
         """Notes that a run has had the harm, and returns whether it is accepted. A broken invariant never is, since it would
         hide its own further assertions."""
         key = self.codes.get(consumer, consumer), str(harm)
-        if harm.how is How.BROKEN or not (key in self._listed or self._wished_for(str(harm))):
+        if harm.how is How.BROKEN or not (key in self._listed or self._requested_reason(str(harm))):
             return False
         self._met.add(key)
         return True
 
-    def _wished_for(self, harm: str) -> str | None:
-        """Returns the reason of the wish that names the harm most closely."""
+    def _requested_reason(self, harm: str) -> str | None:
+        """Returns the reason of the ``--accept`` option that matches ``harm`` most specifically, or None if none matches."""
         fitting = [wish for wish in self.wishes if wish.fits(harm)]
         return max(fitting, key=lambda wish: (wish.start != _ALL, len(wish.start))).reason if fitting else None
 
     def accepted(self) -> list[Entry]:
-        """Returns the entries of the file, with those of their harms that the runs have had."""
-        kept = (replace(one, harms=tuple(h for h in one.harms if (one.code, h) in self._met)) for one in self.entries)
+        """Returns the entries of the baseline file, reduced to the harms that occurred in the runs."""
+        kept = (replace(entry, harms=tuple(h for h in entry.harms if (entry.code, h) in self._met)) for entry in self.entries)
         return [entry for entry in kept if entry.harms]
 
     def added(self) -> list[Entry]:
-        """Returns the entries that the wishes ask for: one for each code and reason."""
+        """Returns the new baseline entries that ``--accept`` asks for: one for each checked function or consumer and reason."""
         groups: dict[tuple[str, str], list[str]] = {}
         for code, harm in sorted(self._met - self._listed):
-            groups.setdefault((code, self._wished_for(harm) or ""), []).append(harm)
+            groups.setdefault((code, self._requested_reason(harm) or ""), []).append(harm)
         return [Entry(code, tuple(harms), reason, self.found_by) for (code, reason), harms in groups.items()]
 
     def idle_wishes(self) -> list[str]:
-        """Returns the wishes that no run has had a harm for."""
+        """Returns the ``--accept`` prefixes that matched no harm in any run."""
         return [wish.start for wish in self.wishes if not any(wish.fits(harm) for _, harm in self._met)]
 
     def stale(self, depth: int) -> list[Entry]:
-        """Returns the entries that this exploration is meant to meet, with the harms that no run has had. It must have been
-        complete."""
+        """Returns the baseline entries that belong to this exploration, reduced to the harms that occurred in no run. Only
+        valid if the exploration was complete."""
 
         def is_stale(code: str, harm: str) -> bool:
             return (code, harm) not in self._met and (depth == 2 or f" by {By.PAIR}" not in harm)
 
-        own = [one for one in self.entries if one.code in self.codes.values() and one.found_by in ("", self.found_by)]
-        left = (replace(one, harms=tuple(harm for harm in one.harms if is_stale(one.code, harm))) for one in own)
+        relevant = [
+            entry for entry in self.entries if entry.code in self.codes.values() and entry.found_by in ("", self.found_by)
+        ]
+        left = (replace(entry, harms=tuple(harm for harm in entry.harms if is_stale(entry.code, harm))) for entry in relevant)
         return [entry for entry in left if entry.harms]
 
 
@@ -119,7 +125,7 @@ class BaselineOptions:
 
     @classmethod
     def read(cls, path: str | os.PathLike[str] | None, accept: Sequence[str], prune: bool) -> BaselineOptions:
-        """Raises ConfigError."""
+        """Parses the ``accept`` texts, and reads the baseline file at ``path``. Raises ConfigError."""
         wishes = [Wish.parse(text) for text in ([accept] if isinstance(accept, str) else accept)]
         if path is None:
             if wishes or prune:
@@ -128,20 +134,27 @@ class BaselineOptions:
         return cls(Path(path).absolute(), read_baseline(Path(path), may_be_missing=bool(wishes)), wishes, prune)
 
     def baseline(self, simulation: Simulation, name: str | None) -> Baseline:
-        """``name`` is that of the case or the test."""
+        """Builds the baseline for one simulation. ``name`` is the name of the case or the test."""
         if self.path is None:
             return Baseline()
-        own = simulation.own
-        codes = {consumer.name: consumer.name for one in simulation.services for consumer in one.consumers.values()}
-        codes[""] = simulation.services[0].name if own is None else _name_of(own)
-        if own is not None:
-            codes[own.name] = codes[""]
-        samples = () if own is None else own.messages, getattr(simulation.then, "__name__", None), len(simulation.stand_ins)
+        user_code = simulation.own
+        codes = {consumer.name: consumer.name for service in simulation.services for consumer in service.consumers.values()}
+        codes[""] = simulation.services[0].name if user_code is None else _name_of(user_code)
+        if user_code is not None:
+            codes[user_code.name] = codes[""]
+        samples = (
+            () if user_code is None else user_code.messages,
+            getattr(simulation.then, "__name__", None),
+            len(simulation.stand_ins),
+        )
         return Baseline(self.entries, self.wishes, name or _fingerprint(samples), codes)
 
     def write(self, report: Report) -> Report:
-        """Adds to the file what the report has accepted, and removes what is stale, if that is asked for. Accepting
-        begins the file even without a harm, so that the next check finds it. Raises ConfigError."""
+        """Updates the baseline file: adds the harms that ``--accept`` matched, and removes stale ones with ``--prune``. Returns
+        the report with notes on what was removed.
+
+        ``--accept`` creates the file even without a harm, so that the next check finds it. Raises ConfigError.
+        """
         added = report.accepted if self.wishes else ()
         removed = report.stale if self.prune else ()
         if self.path is None or not (added or removed or (self.wishes and report.ok and not self.path.exists())):
@@ -151,35 +164,45 @@ class BaselineOptions:
         return replace(report, notes=(*report.notes, *pruned), stale=() if removed else report.stale)
 
 
-def _name_of(own: OwnCode) -> str:
-    """Returns ``module:function``. Where that would be the same for different code, as for an application, the requests
-    without their ids are part of the name."""
-    written = own.written
+def _name_of(user_code: OwnCode) -> str:
+    """Returns the name of the checked code in the baseline file, usually ``module:function``. Where that would be the same for
+    different code, as for an application, the name is made of the requests without their ids."""
+    written = user_code.written
     written = getattr(written, "view_class", None) or getattr(written, "cls", written)
     if isfunction(written) and "<locals>" in written.__qualname__:  # a decorator without functools.wraps hides the function
-        inner = [one for one in getclosurevars(written).nonlocals.values() if isfunction(one) and one.__name__ != own.name]
+        inner = [
+            value
+            for value in getclosurevars(written).nonlocals.values()
+            if isfunction(value) and value.__name__ != user_code.name
+        ]
         if len(inner) == 1 and inner[0].__qualname__ == inner[0].__name__:
             written = inner[0]
-    if (owner := class_of(own.function)) is not None:  # the method may be inherited
+    if (owner := class_of(user_code.function)) is not None:  # the method may be inherited
         return f"{owner.__module__}:{owner.__qualname__}.{written.__name__}"
     name = getattr(written, "__qualname__", None)
-    requests = {f"{one.verb} {_ID.sub('/*', one.path.partition('?')[0])}" for one in own.messages if isinstance(one, Request)}
+    requests = {
+        f"{sample.verb} {_ID.sub('/*', sample.path.partition('?')[0])}"
+        for sample in user_code.messages
+        if isinstance(sample, Request)
+    }
     if requests and (name is None or "<" in name):
         return ", ".join(sorted(requests))
-    return f"{written.__module__}:{name or own.name}"
+    return f"{written.__module__}:{name or user_code.name}"
 
 
 def _fingerprint(samples: object) -> str:
-    """Tells two checks of one function apart, without the values of their calls, which may be secret."""
+    """Returns a checksum of the sample calls. It distinguishes two checks of one function without revealing their values, which
+    may be secret."""
     return f"calls {zlib.crc32(ascii(_literal(samples)).encode()):08x}"
 
 
 def _literal(value: object, depth: int = _DEPTH_MAX) -> object:
-    """Keeps what is the same in every process. The text of another object may have its address, or ask a database."""
+    """Reduces a sample value to literals that are the same in every process. Other objects become their class name, since their
+    text may contain an address, or query a database."""
     if isinstance(value, Expression):
         return value.text
     if isinstance(value, Arguments | Request):
-        value = [getattr(value, one.name) for one in fields(value)]
+        value = [getattr(value, member.name) for member in fields(value)]
     if isinstance(value, dict):
         value = list(value.items())
     if isinstance(value, list | tuple) and depth:

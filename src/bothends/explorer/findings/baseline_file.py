@@ -32,9 +32,10 @@ _PLACE = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)$")
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """The ``harms`` that are accepted in some ``code`` (``module:function``, or a consumer), and the ``reason``.
+    """One entry of the baseline file: the ``harms`` that are accepted in some ``code`` (``module:function``, or a consumer),
+    and the ``reason``.
 
-    ``found_by`` names the test, case or calls that have shown them. Only that check can find the entry stale.
+    ``found_by`` names the test, case or calls that showed them. Only that check can find the entry stale.
     """
 
     code: str
@@ -44,19 +45,21 @@ class Entry:
 
 
 def is_reason(text: str) -> bool:
-    """Counts bytes, since a few characters of Chinese or Japanese are a sentence."""
+    """Returns whether ``text`` is long enough to be a reason for accepting a harm, and has a letter. It counts bytes, since a
+    few characters of Chinese or Japanese are a sentence."""
     return len(text.encode(errors="replace")) >= REASON_MIN and any(character.isalpha() for character in text)
 
 
 def read_baseline(path: Path, *, may_be_missing: bool = False) -> list[Entry]:
-    """Raises ConfigError with the line and what to do."""
+    """Returns the entries of the baseline file at ``path``. Raises ConfigError with the faulty line and how to fix it."""
     if may_be_missing and not path.exists() and path.parent.is_dir():
         return []
     return [entry for entry, _ in _Document(path, _text_of(path)).entries]
 
 
 def update_baseline(path: Path, added: Sequence[Entry], removed: Sequence[Entry]) -> None:
-    """Adds entries, and removes the harms of others, in one step. Several processes may do so at once. Raises ConfigError."""
+    """Adds the entries ``added`` to the baseline file and removes the harms of ``removed``, atomically. Several processes may
+    do so at once. Raises ConfigError."""
     path = path.resolve()
     try:
         with _locked(path.parent):
@@ -75,7 +78,8 @@ def update_baseline(path: Path, added: Sequence[Entry], removed: Sequence[Entry]
 
 
 class _Document:
-    """The lines of a file, and its entries with the lines that each takes."""
+    """A parsed baseline file that can be edited without losing comments: its lines, and its entries with the line range of
+    each."""
 
     def __init__(self, path: Path, text: str) -> None:
         self.path = path
@@ -118,7 +122,7 @@ class _Document:
         if not isinstance(harms, list) or not harms:
             line = self._line_with(r"\s*harms\b", span)
             self._refuse(line, "this entry has no list of harms", 'write harms = ["..."], or delete the entry')
-        return Entry(code, tuple(self._harm(one, span) for one in harms), reason, found_by)
+        return Entry(code, tuple(self._harm(item, span) for item in harms), reason, found_by)
 
     def _string(self, table: Mapping[str, object], key: str, span: range) -> str:
         if not isinstance(value := table.get(key, ""), str):
@@ -143,20 +147,22 @@ class _Document:
     # Changes
 
     def with_entry(self, entry: Entry) -> _Document:
-        """Puts the entry in the order of the codes, so that branches seldom add to the same place."""
-        known = {harm for one, _ in self.entries if one.code == entry.code for harm in one.harms}
+        """Returns the document with ``entry`` added. Entries are ordered by ``code``, so that git branches seldom add at the
+        same place."""
+        known = {harm for existing, _ in self.entries if existing.code == entry.code for harm in existing.harms}
         if not (harms := [harm for harm in entry.harms if harm not in known]):  # another process has added them
             return self
         block = ["[[accepted]]", f"code = {_quoted(entry.code)}", f"reason = {_quoted(entry.reason)}", "harms = ["]
         block += [*(f"    {_quoted(harm)}," for harm in harms), "]", f"found_by = {_quoted(entry.found_by)}", ""]
-        later = next((span for one, span in self.entries if one.code > entry.code), None)
+        later = next((span for existing, span in self.entries if existing.code > entry.code), None)
         if later is None:
             return self._of([*"\n".join(self.lines).rstrip().split("\n"), "", *block])
         at = self._top_of(later.start)
         return self._of([*self.lines[:at], *block, *self.lines[at:]])
 
     def without(self, stale: Entry) -> _Document:
-        """Removes the harms, and with the last one the entry and the comment above it."""
+        """Returns the document without the harms of ``stale``. An entry that loses its last harm is removed, with the comment
+        above it."""
         for entry, span in self.entries:
             left = tuple(harm for harm in entry.harms if harm not in stale.harms)
             if replace(entry, harms=stale.harms) != stale or left == entry.harms:
@@ -165,7 +171,7 @@ class _Document:
                 end = self._top_of(span.stop) if span.stop < len(self.lines) else span.stop - (not self.lines[-1])
                 return self._of([*self.lines[: self._top_of(span.start)], *self.lines[end:]])
             changed = self._of([*self.lines[: span.start], *self._lines_without(stale.harms, span), *self.lines[span.stop :]])
-            if replace(entry, harms=left) not in (one for one, _ in changed.entries):
+            if replace(entry, harms=left) not in (remaining for remaining, _ in changed.entries):
                 self._refuse(span.start, "a stale harm is written in an unusual way", "delete it by hand")
             return changed
         return self
@@ -190,7 +196,7 @@ class _Document:
 
 
 def _quoted(text: str) -> str:
-    """Returns a string of TOML, whose escapes are those of JSON. It also forbids the character DEL."""
+    """Returns ``text`` as a TOML string. TOML has the escapes of JSON, and also forbids the character DEL."""
     return json.dumps(text.encode(errors="replace").decode(), ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
@@ -212,7 +218,7 @@ def _text_of(path: Path) -> str:
 
 
 def _write(path: Path, text: str) -> None:
-    """Replaces the file in one step, so that a reader or a crash finds the old one or the new one."""
+    """Replaces the file atomically, so that a reader or a crash finds either the old content or the new."""
     draft = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         with draft.open("wb") as file:

@@ -15,17 +15,19 @@ __all__ = ["between_commits", "effect_of", "is_effect", "same_keys", "too_early"
 
 
 def is_effect(b: Boundary) -> bool:
-    """Returns whether the user's code writes, or makes a call that changes something."""
+    """Returns whether the recorded step ``b`` is a database write by the user's code, or an outside call that changes
+    something."""
     return b.users and (b.durable if b.kind is Kind.CALL else b.kind is Kind.SQL and writes(b.text))
 
 
 def effect_of(b: Boundary) -> str:
-    """Returns a write or a call without its values."""
+    """Returns a recorded step without its values: the text of its statement, or the name of its outside call."""
     return b.text if b.call is None else b.call.name
 
 
 def same_keys(recording: Recording) -> Iterator[tuple[Boundary, Boundary]]:
-    """Yields two calls with one idempotency key, if their arguments differ or one message makes both."""
+    """Yields pairs of outside calls that wrongly share an idempotency key: their arguments differ, or one message makes both
+    from the same line."""
     first: dict[tuple[str, str], Boundary] = {}
     for b in recording.boundaries:
         call = b.call
@@ -37,17 +39,19 @@ def same_keys(recording: Recording) -> Iterator[tuple[Boundary, Boundary]]:
 
 
 def too_early(recording: Recording) -> Iterator[Boundary]:
-    """Yields calls that queue a task, or delete something, ahead of a write that belongs to them.
+    """Yields the outside calls that queue a task, or delete something, before the database write that belongs to them is
+    committed.
 
-    That is a write before the call that is committed after it. For a cache and a task, a write after the call counts too: a
-    reader fills the cache with the old value meanwhile, and a task misses a new row. Deleting a file and then noting that is
-    right, and so is a call that is made again after the commit.
+    That is a write made before the call and committed after it. For a cache and a task, a write after the call counts too: a
+    reader fills the cache with the old value meanwhile, and a task misses a new row. It is correct to delete a file and then
+    record that, and to repeat the call after the commit.
     """
     return (b for b, is_early in _judge_calls(recording) if is_early)
 
 
 def between_commits(recording: Recording) -> Iterator[Boundary]:
-    """Yields such calls if there are writes before and after them, and nothing tells which of these belong to them."""
+    """Yields the outside calls that queue a task or delete something and may come too early: there are writes before and after
+    them, and it is unknown which belong to them."""
     return (b for b, is_early in _judge_calls(recording) if is_early is None)
 
 
@@ -55,19 +59,19 @@ def _judge_calls(recording: Recording) -> Iterator[tuple[Boundary, bool | None]]
     for b in recording.boundaries:
         if b.call is None or b.call.role is None or b.on_commit or b.message == AFTERWARDS:
             continue
-        own = [one for one in recording.boundaries if (one.consumer, one.message) == (b.consumer, b.message)]
-        before = own[: own.index(b)]
-        after = own[own.index(b) + 1 :]
-        earlier = (one for one in before if one.call is not None and (one.call.name, one.where) == (b.call.name, b.where))
+        steps = [step for step in recording.boundaries if (step.consumer, step.message) == (b.consumer, b.message)]
+        before = steps[: steps.index(b)]
+        after = steps[steps.index(b) + 1 :]
+        earlier = (step for step in before if step.call is not None and (step.call.name, step.where) == (b.call.name, b.where))
         if b.call.role is not Role.EVICTION and any(earlier):
             continue  # the first call of a loop has been judged
-        if not any(one.call == b.call and not _is_open(own[: own.index(one)]) for one in after):
+        if not any(step.call == b.call and not _is_open(steps[: steps.index(step)]) for step in after):
             yield b, (_is_open(before) and any(map(_commits, after))) or _precedes_its_write(b.call, before, after)
 
 
 def _precedes_its_write(call: OutsideCall, before: Sequence[Boundary], after: Sequence[Boundary]) -> bool | None:
-    """Returns whether the call's write comes after it, or None if that is not known. If there are writes on both sides, those
-    count whose table the call names."""
+    """Returns whether the database write that belongs to ``call`` is among the steps ``after`` it, or None if that is unknown.
+    If there are writes on both sides, only those to a table that the call names count."""
     earlier = list(filter(_changes, before))
     later = [b for b in after if _changes(b) and (call.role is Role.EVICTION or b.text.lstrip().lower().startswith("insert"))]
     if call.role is Role.DELETION or not later or any(_is_named(b, call) for b in earlier):
@@ -76,7 +80,8 @@ def _precedes_its_write(call: OutsideCall, before: Sequence[Boundary], after: Se
 
 
 def _is_named(write: Boundary, call: OutsideCall) -> bool:
-    """Returns whether a statement has the table of a cache key (``order:7``), or of a task's parameter (``order_id``)."""
+    """Returns whether the statement ``write`` uses the table that the call's cache key (``order:7``) or task parameter
+    (``order_id``) names."""
     names = [value if call.role is Role.EVICTION else name for name, value in call.arguments]
     tables = [_words(table) for table in tables_in(write.text)]
     return any(words and table[-len(words) :] == words for words in map(_words, names) for table in tables)
@@ -97,7 +102,7 @@ def _commits(b: Boundary) -> bool:
 
 
 def _is_open(before: Sequence[Boundary]) -> bool:
-    """Returns whether these steps end with a write that is not committed."""
+    """Returns whether the steps ``before`` leave a database write uncommitted."""
     writing: set[int] = set()
     for b in before:
         if _commits(b) or b.kind is Kind.ROLLBACK:

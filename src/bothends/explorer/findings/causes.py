@@ -25,8 +25,8 @@ __all__ = ["Cause", "Evidence", "cause_of", "of_attempts", "of_fault", "of_outsi
 
 
 class Cause(enum.Enum):
-    """Each cause has an explanation, a remedy for a handler, and a section in docs/reference/causes.md. ``remedies.py``
-    has the remedies for other code."""
+    """The likely cause of a finding. Each has an explanation, a remedy for a handler, and a section in
+    docs/reference/causes.md. ``remedies.py`` has the remedies for other code."""
 
     ENDED_TRANSACTION = (
         "the handler ends the worker's transaction",
@@ -245,7 +245,8 @@ class Cause(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """The facts about a failing run."""
+    """The facts from which the cause of a failing run is determined: its faults, its result, and how that differs from the
+    undisturbed run."""
 
     plan: Plan
     undisturbed: Ending
@@ -263,13 +264,14 @@ class Evidence:
 
     @property
     def struck(self) -> Boundary | None:
+        """Returns the boundary at which the run's first fault was injected (in a race, the last), or None."""
         applied = self.ending.recording.applied
         return applied[-1 if isinstance(self.plan, Meeting) else 0] if applied else None
 
     @property
     def consumer(self) -> str:
-        """Returns the consumer that the finding is about: the one at the fault, else one with a double effect, else one
-        without an effect."""
+        """Returns the name of the consumer that the finding is about: the one that the fault hit, else one with a duplicated
+        effect, else one with a missing effect."""
         struck = self.struck
         if struck is not None and struck.consumer:
             return struck.consumer
@@ -284,6 +286,7 @@ class Evidence:
 
     @property
     def lacking(self) -> list[tuple[str, str]]:
+        """Returns each (consumer, message) that took effect less often than in the undisturbed run."""
         before = processed(self.undisturbed)
         after = processed(self.ending)
         return [pair for pair, count in before.items() if count > after.get(pair, 0)]
@@ -296,7 +299,8 @@ class Evidence:
 
     @property
     def subjects(self) -> frozenset[str]:
-        """Returns the tables and calls that differ, as far as the code names them: a trigger's table is not among them."""
+        """Returns the tables and outside calls that differ from the undisturbed run, as far as the code's statements name them:
+        a trigger's table is not among them."""
         named = subjects_of(self.undisturbed.recording.boundaries)
         return named & {subject_named(difference.table) for difference in self.verdict.differences}
 
@@ -307,35 +311,36 @@ class Evidence:
 
 
 def cause_of(evidence: Evidence) -> Cause:
-    """Returns the likeliest cause. Causes that were observed directly are checked before those that are only concluded."""
+    """Returns the likeliest cause of a handler's failing run. Causes that were observed directly are checked before those that
+    are only inferred."""
     verdict = evidence.verdict
     if verdict.runaway is not None:
         return Cause.NO_END
     faults = set(evidence.plan.values())
-    if (found := of_fault(evidence)) is not None:
-        return found
+    if (cause := of_fault(evidence)) is not None:
+        return cause
     if verdict.by_order:
         return Cause.ORDER
     if _is_after_commit(evidence):
         return Cause.ON_COMMIT
-    if (found := _swallowed(evidence) or of_attempts(evidence)) is not None:
-        return found
+    if (cause := _swallowed(evidence) or of_attempts(evidence)) is not None:
+        return cause
     for difference in verdict.differences:
-        if (found := of_outside(evidence, difference)) is not None:
-            return found
+        if (cause := of_outside(evidence, difference)) is not None:
+            return cause
     if only_files_are_doubled(verdict.differences):
         return Cause.FILE_TWICE
     if faults == {Fault.REORDER}:
         return Cause.ORDER
     if Fault.DELAYED_COPY in faults and not evidence.duplicate_fails:
         return Cause.STALE
-    if (found := _of_loss(evidence)) is not None:
-        return found
+    if (cause := _of_loss(evidence)) is not None:
+        return cause
     return _of_repetition(evidence)
 
 
 def of_fault(evidence: Evidence) -> Cause | None:
-    """Returns the cause of a fault that can only show one kind of mistake."""
+    """Returns the cause of a failing run if its injected fault can reveal only one kind of mistake, else None."""
     plan = evidence.plan
     faults = set(evidence.plan.values())
     if isinstance(plan, Meeting) and plan.task is not None:
@@ -350,8 +355,11 @@ def of_fault(evidence: Evidence) -> Cause | None:
 
 
 def _of_early_follow_up(late: Recording, queued: int) -> Cause:
-    """It has come before a commit of the attempt that queued it, or else before the next attempt."""
-    ends = (one.after for one in late.occurrences if one.after > queued and one.kind in _ENDS_AN_ATTEMPT)
+    """Returns the cause of a failure in which a follow-up task, queued at boundary number ``queued``, ran early: before a
+    commit of the attempt that queued it, or else before the next attempt."""
+    ends = (
+        occurrence.after for occurrence in late.occurrences if occurrence.after > queued and occurrence.kind in _ENDS_AN_ATTEMPT
+    )
     is_soon = (call := late.boundaries[queued].call) is not None and call.role is not None
     if is_soon and any(b.durable and b.kind in (Kind.COMMIT, Kind.SQL) for b in late.boundaries[queued : next(ends, None)]):
         return Cause.BEFORE_COMMIT
@@ -368,7 +376,8 @@ _OF_FAULT = {
 
 
 def of_attempts(evidence: Evidence) -> Cause | None:
-    """Finds a cause in what an attempt does after a timeout, or in further attempts that fail."""
+    """Returns the cause of a failing run if the code acts wrongly after a timeout, or if all further attempts fail. Otherwise
+    returns None."""
     recording = evidence.ending.recording
     struck = evidence.struck
     if struck is None:
@@ -376,15 +385,19 @@ def of_attempts(evidence: Evidence) -> Cause | None:
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
     fault = evidence.plan[struck.number]
     if struck.kind is Kind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
-        ends = (one.after for one in recording.occurrences if one.after > struck.number and one.kind in _ENDS_AN_ATTEMPT)
+        ends = (
+            occurrence.after
+            for occurrence in recording.occurrences
+            if occurrence.after > struck.number and occurrence.kind in _ENDS_AN_ATTEMPT
+        )
         rest = recording.boundaries[struck.number + 1 : next(ends, None)]
         if any(b.number in recording.followed for b in rest):
             rest = [b for b in rest + recording.boundaries[recording.follow_ups_from :] if b.number not in recording.followed]
         if {effect_of(b) for b in rest if is_effect(b) and b.message == struck.message} - set(map(effect_of, usual)):
             return Cause.TIMEOUT_AS_FAILURE
     is_dead = any(d.table == DEAD and len(d.surplus) > len(d.missing) for d in evidence.verdict.differences)
-    errors = sum(one.kind == "raises" for one in recording.occurrences)
-    has_expired = errors > _ERRORS_MAX and any(one.text.startswith("refused") for one in recording.occurrences)
+    errors = sum(occurrence.kind == "raises" for occurrence in recording.occurrences)
+    has_expired = errors > _ERRORS_MAX and any(occurrence.text.startswith("refused") for occurrence in recording.occurrences)
     if not (is_dead or has_expired or (evidence.verdict.runaway and errors)):
         return None
     deletes = any(b.call is not None and b.call.role is Role.DELETION for b in usual[:-1])
@@ -396,7 +409,7 @@ def _is_completed(evidence: Evidence, message: str) -> bool:
 
     def commits(recording: Recording) -> list[frozenset[str]]:
         steps = (b for b in recording.boundaries if b.message == message)
-        return [one.subjects for one in commits_in(steps, recording.plan)]
+        return [commit.subjects for commit in commits_in(steps, recording.plan)]
 
     usual = commits(evidence.undisturbed.recording)
     return bool(usual) and commits(evidence.ending.recording).count(usual[-1]) >= usual.count(usual[-1])
@@ -409,43 +422,47 @@ _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
 
 
 def _shares_memory(evidence: Evidence) -> bool:
-    """Returns whether memory has changed when two messages meet, and the second changes nothing that the first has read or
-    committed until then."""
+    """Returns whether shared process memory explains a race: memory had changed when the second message started, and that
+    message changes nothing that the first had read or committed until then."""
     recording = evidence.ending.recording
     struck = evidence.struck
     assert struck is not None
     before = [b for b in recording.boundaries[: struck.number + 1] if b.message == struck.message]
-    known = subjects_of(b for b in before if not is_effect(b)).union(*(one.subjects for one in commits_in(before, {})))
+    known = subjects_of(b for b in before if not is_effect(b)).union(*(commit.subjects for commit in commits_in(before, {})))
     changes = [b for b in recording.boundaries if b.beside and is_effect(b)]
     has_asked = any(b.call is not None and b.call.reads for b in before) and any(b.call is not None for b in changes)
     is_stale = has_asked or any(b.call is None and known & subjects_of([b]) for b in changes)
-    return not is_stale and any(one.kind == "shares" for one in recording.occurrences)
+    return not is_stale and any(occurrence.kind == "shares" for occurrence in recording.occurrences)
 
 
 def _is_after_commit(evidence: Evidence) -> bool:
-    """Returns whether something is missing, and the user's code acts right after the worker's commit."""
+    """Returns whether an effect is missing at the end of the run, and the user's code acts right after the worker's commit, as
+    in ``on_commit``."""
     if evidence.repeated or not any(d.missing for d in evidence.verdict.differences):
         return False
     return any(b.on_commit and b.consumer == evidence.consumer for b in evidence.undisturbed.recording.boundaries)
 
 
 def _swallowed(evidence: Evidence) -> Cause | None:
-    """Returns whether a call or statement of the user's code failed, and the same run still finished the message."""
+    """Returns the cause ``SWALLOWED`` if a call or statement of the user's code failed, and the same attempt still finished the
+    message. Otherwise returns None."""
     struck = evidence.struck
     if struck is None or not evidence.plan[struck.number].is_failure or not struck.users:
         return None
-    for one in evidence.ending.recording.occurrences:
-        if one.after <= struck.number or one.consumer != struck.consumer:
+    for occurrence in evidence.ending.recording.occurrences:
+        if occurrence.after <= struck.number or occurrence.consumer != struck.consumer:
             continue
-        if one.kind == "undone":  # not swallowed: it left a batch handler, say, whose messages then ran one by one
+        # The error was not swallowed. It left a batch handler, for example, whose messages then ran one by one.
+        if occurrence.kind == "undone":
             return None
-        if one.kind == "outcome" and one.message in evidence.ending.recording.members(struck.message):
-            return Cause.SWALLOWED if one.text == "processed" else None
+        if occurrence.kind == "outcome" and occurrence.message in evidence.ending.recording.members(struck.message):
+            return Cause.SWALLOWED if occurrence.text == "processed" else None
     return None
 
 
 def of_outside(evidence: Evidence, difference: Difference) -> Cause | None:
-    """Finds a cause in outside calls and events that are missing or too many."""
+    """Returns the cause of a ``difference`` in which outside calls or events are missing or duplicated, or None for any other
+    difference."""
     excess = len(difference.surplus) - len(difference.missing)
     if difference.table.startswith("call ") and excess:
         if excess < 0:
@@ -468,11 +485,11 @@ def of_outside(evidence: Evidence, difference: Difference) -> Cause | None:
 
 
 def _of_loss(evidence: Evidence) -> Cause | None:
-    """Finds a cause for a message that never took effect, if the run shows who has dropped it."""
+    """Returns the cause of a message that never took effect, if the run shows whether the worker or the relay dropped it."""
     recording = evidence.ending.recording
     if evidence.repeated:
         return None
-    ended = {(one.consumer, one.message) for one in recording.occurrences if one.kind == "outcome"}
+    ended = {(occurrence.consumer, occurrence.message) for occurrence in recording.occurrences if occurrence.kind == "outcome"}
     delivered = {(b.consumer, b.message) for b in recording.boundaries if b.kind is Kind.DELIVER}
     for pair in evidence.lacking:
         if pair in delivered and pair not in ended:
@@ -495,29 +512,37 @@ def _of_repetition(evidence: Evidence) -> Cause:
 
 
 def _commits_apart(evidence: Evidence) -> bool:
-    """Returns whether a handler has itself committed what differs, or the mark at which its last attempt stops."""
+    """Returns whether a handler made a commit of its own that wrote the differing rows, or the marker that made its last
+    attempt stop early."""
     subjects = evidence.subjects
     steps = (b for b in evidence.ending.recording.boundaries if b.consumer != evidence.own)
-    own = [one for one in commits_in(steps, evidence.plan) if one.step.users and not (one.step.on_commit or one.step.call)]
-    if any(not subjects or one.subjects & subjects for one in own):
+    handler_commits = [
+        commit
+        for commit in commits_in(steps, evidence.plan)
+        if commit.step.users and not (commit.step.on_commit or commit.step.call)
+    ]
+    if any(not subjects or commit.subjects & subjects for commit in handler_commits):
         return True
     attempts = evidence.attempts
-    if not own or attempts is None:
+    if not handler_commits or attempts is None:
         return False
-    return any(attempts.find_mark(b) in own for b in attempts.left_out() if subjects & subjects_of([b]))
+    return any(attempts.find_mark(b) in handler_commits for b in attempts.left_out() if subjects & subjects_of([b]))
 
 
 def remembers(evidence: Evidence) -> bool:
-    """Returns whether what differs depends on the process's memory: in a run with a plain copy of the first or the struck
-    message, or in this one, unless a crash has cleared the memory anyway."""
+    """Returns whether the differences of a failing run depend on data in the process's memory.
+
+    That is tested in runs with a plain duplicate of the first message and of the message that the fault hit. It is also tested
+    in the failing run itself, unless a crash has cleared the memory anyway.
+    """
     if evidence.consumer not in evidence.remembering:
         return False
     trials = evidence.trials
-    subjects = {subject_named(one.table) for one in evidence.verdict.differences}
+    subjects = {subject_named(difference.table) for difference in evidence.verdict.differences}
     for message in ("", "" if evidence.struck is None else evidence.struck.message):
         if trials.depends_on_memory(trials.with_copy(evidence.consumer, message), subjects):
             return True
-    has_died = any(one.kind == "dies" for one in evidence.ending.recording.occurrences)
+    has_died = any(occurrence.kind == "dies" for occurrence in evidence.ending.recording.occurrences)
     return not has_died and trials.depends_on_memory(evidence.ending, subjects)
 
 

@@ -1,8 +1,8 @@
-"""Tells what a repeat has harmed from what a fault has.
+"""Separates the harm that repeating a call does from the harm that the injected fault does.
 
-After a crash or an error a call comes again. Whatever a second, undisturbed call does too is the harm of the repeat. If the
-run then ends neither like one call nor like two, the first attempt has left something undone. So a repeat that is accepted,
-or that counts as a new request, hides nothing that the fault has done.
+After a crash or an error a call is made again. Whatever a second, undisturbed call does too is the harm of the repeat. If the
+run then ends neither like one call nor like two, the first attempt has left something undone. So a repeat that is accepted, or
+that counts as a new request, hides nothing that the fault has done.
 """
 
 from __future__ import annotations
@@ -43,15 +43,18 @@ _BY_FAULT = {
     Fault.CRASH_MEETS: By.CRASH_AND_RACE,
     Fault.CRASH_FOR_A_DAY: By.OUTAGE,
 }
-"""All other faults make something come late."""
+"""The harm trigger of each fault. All other faults delay something."""
 _IN_A_ROW = (By.CRASH, By.ERROR, By.REPEAT)
-"""After these the next attempt comes before any other call."""
+"""The triggers after which the next attempt comes before any other call."""
 _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
 
 
 class Damage(NamedTuple):
-    """The harms that ``evidence`` shows. ``cause`` is set if it need not be concluded. While one of ``follows`` is reported,
-    these harms need no story of their own, since its remedy ends them too."""
+    """The harms that one failing run shows, with its ``evidence``. ``cause`` is set if it is already known.
+
+    While one of the harms in ``follows`` is reported, these harms need no finding of their own, since its remedy fixes them
+    too.
+    """
 
     evidence: Evidence
     harms: Set[Harm]
@@ -60,7 +63,8 @@ class Damage(NamedTuple):
 
 
 class Repeat(NamedTuple):
-    """A run in which calls come again, and nothing else happens. ``masks`` are for comparing other runs with it."""
+    """A run in which some calls are made again and no other fault happens, with the ``harms`` of that. ``masks`` are for
+    comparing other runs with it."""
 
     ending: Ending
     masks: Masks
@@ -68,13 +72,17 @@ class Repeat(NamedTuple):
 
     @property
     def is_whole(self) -> bool:
-        """Whether each call has come to its end. One that fails until it has expired is no measure for other runs."""
-        return self.ending.runaway is None and not any(one.kind == "raises" for one in self.ending.recording.occurrences)
+        """Whether every call of the run completed without an error. A run in which a call fails until it has expired cannot
+        serve as a reference."""
+        return self.ending.runaway is None and not any(
+            occurrence.kind == "raises" for occurrence in self.ending.recording.occurrences
+        )
 
 
 @dataclass(slots=True)
 class Assessor:
-    """``masks_for`` returns the values that differ from run to run under a plan."""
+    """Determines what a failing run has harmed, and whether the fault or a mere repeat of a call did it. ``masks_for`` returns
+    the masks of the values that differ from run to run under a fault plan."""
 
     references: References
     start: SavedState
@@ -82,9 +90,9 @@ class Assessor:
     _repeats: dict[tuple[str, ...], Repeat | None] = field(default_factory=dict)
 
     def of_fault(self, evidence: Evidence) -> Iterator[Damage]:
-        """Yields the damage of a run that has ended wrong."""
+        """Yields the harms of a run that ended wrong after an injected fault, grouped by the evidence that shows them."""
         ending = evidence.ending
-        by = _blame(evidence)
+        by = _trigger_of(evidence)
         repeats = list(self._repeats_in(ending.recording))
         repeated = _explained_by(repeats, ending)
         effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
@@ -94,11 +102,12 @@ class Assessor:
         undone = None
         is_in_a_row = all(_BY_FAULT.get(fault) in _IN_A_ROW for fault in evidence.plan.values())
         if ending.runaway is None and further != effects and is_in_a_row:
-            whole = [self._undone(evidence, one, further, by) for one in repeats if one.is_whole]
+            whole = [self._undone(evidence, repeat, further, by) for repeat in repeats if repeat.is_whole]
             undone = min(whole, key=lambda damage: sum(len(harm.tables) for harm in damage.harms), default=None)
         lacking = Verdict() if undone is None else undone.evidence.verdict
         harms = {effect._replace(by=by) for effect in further if not _is_of_the_retry(effect, lacking)}
-        harms = harms or {repeated[effect] for effect in effects - further}  # else the repeat has its own runs and story
+        # If the fault adds no harm, use those of the repeat. Otherwise the repeat is reported by its own runs.
+        harms = harms or {repeated[effect] for effect in effects - further}
         yield Damage(narrowed(evidence, harms), harms)
         if undone is not None:
             yield undone
@@ -107,8 +116,8 @@ class Assessor:
             yield self._left_behind(evidence, behind, harms)
 
     def of_meeting(self, evidence: Evidence, follows: Set[Harm] = frozenset()) -> Iterator[Damage]:
-        """Yields the damage of a race that has ended wrong."""
-        by = _blame(evidence)
+        """Yields the harms of a run in which two concurrent messages gave a wrong result."""
+        by = _trigger_of(evidence)
         harms = {effect._replace(by=by) for effect in self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)}
         yield Damage(evidence, harms, follows=follows)
         if evidence.ending.runaway is not None:
@@ -117,7 +126,8 @@ class Assessor:
             yield self._left_behind(evidence, {effect._replace(by=by) for effect in further}, harms)
 
     def in_a_row(self, meeting: Meeting) -> Repeat | None:
-        """Returns the run with two equal calls in a row, if the meeting is between them and the second one has an effect."""
+        """For a race between a call and its own duplicate, returns the run that makes the two calls one after the other.
+        Returns None for other races, and if the second call has no effect or does not complete."""
         repeat = self._copy_in_a_row(meeting)
         return repeat if repeat is not None and repeat.harms and repeat.is_whole else None
 
@@ -127,7 +137,7 @@ class Assessor:
         return self._repeat((plan.other.message.removeprefix(COPY),))
 
     def _effects(self, verdict: Verdict, reference: Ending, masks: Masks) -> set[Harm]:
-        """Returns the harms of a verdict, without what has caused them."""
+        """Returns the harms that ``verdict`` shows, without their triggers."""
         effects = Comparison(self.start, reference.saved_state, masks).harms(verdict.differences)
         if verdict.runaway is not None:
             effects.add(Harm((WORK,), "", How.STUCK))
@@ -138,19 +148,21 @@ class Assessor:
         return effects
 
     def _effects_behind(self, stuck: Ending) -> set[Harm]:
-        """Returns what a run without an end has harmed besides."""
+        """Returns the harms in the final state of a run that never finished, apart from its being stuck."""
         return self._effects(self._compare_states(stuck), self.references.undisturbed, self.references.masks)
 
     def _left_behind(self, evidence: Evidence, harms: Set[Harm], stuck: Set[Harm]) -> Damage:
-        """Returns further ``harms`` of a run without an end. They get a story once ``stuck`` is accepted."""
+        """Returns the further ``harms`` of a run that never finished. They are reported only once the harms in ``stuck`` are
+        accepted."""
         return Damage(narrowed(replace(evidence, verdict=self._compare_states(evidence.ending)), harms), harms, follows=stuck)
 
     def _compare_states(self, ending: Ending) -> Verdict:
-        """Returns the differences to the undisturbed run, also of a run without an end."""
+        """Compares the final state of a run with that of the undisturbed run, even if the run never finished."""
         return Verdict(tuple(self.references.masks.differences(self.references.undisturbed.saved_state, ending.saved_state)))
 
     def _undone(self, evidence: Evidence, repeat: Repeat, further: Set[Harm], by: By) -> Damage:
-        """Returns what the run lacks of a whole repeat, apart from the ``further`` harms that the fault has done."""
+        """Returns the work that a failing run left undone, compared with a run in which the call was repeated completely. The
+        ``further`` harms, which the fault is already blamed for, are left out."""
         verdict = Verdict(judge(repeat.ending, evidence.ending, repeat.masks).differences)
         effects = self._effects(verdict, repeat.ending, repeat.masks)
         known = {effect.subject for effect in further if not _is_of_the_retry(effect, verdict)}
@@ -160,7 +172,8 @@ class Assessor:
         return Damage(replace(evidence, verdict=verdict), harms, Cause.HALF_DONE, repeat.harms)
 
     def _repeats_in(self, recording: Recording) -> Iterator[Repeat]:
-        """Yields the runs without a fault in which the same calls come again: at most one for each fault."""
+        """Yields the runs without a fault that repeat the calls which ``recording`` repeats, with at most one repeated call for
+        each of its faults."""
         again = _calls(recording) - _calls(self.references.undisturbed.recording)
         for count in range(1, len(recording.applied) + 1):
             for calls in combinations_with_replacement(again, count):
@@ -196,28 +209,33 @@ class Assessor:
 
 
 def narrowed(evidence: Evidence, harms: Set[Harm]) -> Evidence:
-    """Leaves out the differences of other harms, so that they decide neither the cause nor the line."""
+    """Returns ``evidence`` with only the differences that belong to ``harms``, so that others decide neither the cause nor the
+    reported line."""
     tables = {table for harm in harms for table in harm.tables}
     verdict = evidence.verdict.only(lambda difference: difference.table in tables)
     return replace(evidence, verdict=replace(verdict, deadlock=verdict.deadlock and WORK in tables))
 
 
 def _explained_by(repeats: Iterable[Repeat], ending: Ending) -> dict[Harm, Harm]:
-    """Returns the harms of the repeats by their effects. A repeat that fails for ever explains no run that has ended."""
+    """Maps each harm of the ``repeats``, without its trigger, to the full harm. A repeat that never finishes is left out if the
+    run ``ending`` has finished."""
     alike = (repeat for repeat in repeats if repeat.ending.runaway is None or ending.runaway is not None)
     return {harm.effect: harm for repeat in alike for harm in repeat.harms}
 
 
 def _is_of_the_retry(effect: Harm, lacking: Verdict) -> bool:
-    """Returns whether a row only differs because it is the second attempt's, while the first one's is ``lacking``."""
-    return effect.how is How.DIFFERENT and any((one.table,) == effect.tables and not one.surplus for one in lacking.differences)
+    """Returns whether the harm ``effect`` only means that a row is the second attempt's, while the first attempt's row is
+    missing according to ``lacking``."""
+    return effect.how is How.DIFFERENT and any(
+        (difference.table,) == effect.tables and not difference.surplus for difference in lacking.differences
+    )
 
 
 def _calls(recording: Recording) -> Counter[str]:
     return Counter(b.message for b in recording.boundaries if b.kind is Kind.RECEIVE)
 
 
-def _blame(evidence: Evidence) -> By:
+def _trigger_of(evidence: Evidence) -> By:
     faults = [_BY_FAULT.get(fault, By.DELAY) for fault in evidence.plan.values()]
     if len(faults) > 1 and not isinstance(evidence.plan, Meeting):
         return By.PAIR
@@ -225,13 +243,13 @@ def _blame(evidence: Evidence) -> By:
 
 
 def _is_swallowed(evidence: Evidence) -> bool:
-    """Returns whether the attempt that met the error has ended as a success."""
+    """Returns whether the attempt that got the injected error still ended as a success."""
     struck = evidence.struck
     if struck is None or not struck.users:
         return False
     recording = evidence.ending.recording
     messages = (struck.message, *recording.members(struck.message))
-    for one in recording.occurrences:
-        if one.after > struck.number and one.kind in _ENDS_AN_ATTEMPT and one.message in messages:
-            return (one.kind, one.text) == ("outcome", "processed")
+    for occurrence in recording.occurrences:
+        if occurrence.after > struck.number and occurrence.kind in _ENDS_AN_ATTEMPT and occurrence.message in messages:
+            return (occurrence.kind, occurrence.text) == ("outcome", "processed")
     return True

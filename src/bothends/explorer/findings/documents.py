@@ -86,10 +86,10 @@ def _finding(finding: Finding) -> dict[str, Any]:
 
 
 def _line(line: Line) -> dict[str, Any]:
-    told: dict[str, Any] = {"actor": line.actor, "text": line.text, "kind": line.kind}
+    document: dict[str, Any] = {"actor": line.actor, "text": line.text, "kind": line.kind}
     if line.where is not None:
-        told["where"] = relative(line.where)
-    return told
+        document["where"] = relative(line.where)
+    return document
 
 
 def as_junit(name: str, reports: Sequence[Report]) -> str:

@@ -1,4 +1,4 @@
-"""Shortens a story by folding long rows of reads, such as those of a login or of an ORM's lazy loading."""
+"""Shortens a finding's timeline by folding long sequences of reads, such as those of a login or of an ORM's lazy loading."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ _TABLES_MAX = 5
 
 
 def folded_reads(boundaries: Sequence[Boundary], plan: Plan) -> dict[int, str | None]:
-    """Returns the numbers of the reads that a story leaves out. The first of each fold has the text that stands for all.
+    """Returns the boundary numbers of the SELECT statements that a finding's timeline leaves out. The first of each folded
+    sequence maps to a summary, the others to None.
 
-    Of a row of reads, the last one stays, and so does the last one of each table that the run writes: decisions rest on these.
+    The last read of a sequence stays, and so does the last read of each table that the run writes, since the code's decisions
+    rest on these.
     """
-    told = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
-    written = {name for b in told if b.users and b.kind is Kind.SQL and may_write(b.text) for name in tables_in(b.text)}
+    visible = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
+    written = {name for b in visible if b.users and b.kind is Kind.SQL and may_write(b.text) for name in tables_in(b.text)}
     folded: dict[int, str | None] = {}
-    for (is_read, _), group in groupby(told, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
+    for (is_read, _), group in groupby(visible, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
         reads = list(group) if is_read else []
         kept = {name: b.number for b in reads for name in tables_in(b.text) & written}
         hidden = [b for b in reads[:-1] if b.number not in kept.values()]

@@ -24,29 +24,30 @@ __all__ = ["OF_CALLS", "Found"]
 
 OF_CALLS = (Cause.CALL_WITHOUT_KEY, Cause.CALL_WITH_NEW_KEY, Cause.CALL_LOST, Cause.TASK_LOST, Cause.ON_COMMIT)
 """Causes that are about one outside call."""
-_MENDED_WITH = {Cause.OTHER_TRANSACTION: Cause.MARKED_EARLY, Cause.SWALLOWED: Cause.TIMEOUT_AS_FAILURE}
+_FIXED_WITH = {Cause.OTHER_TRANSACTION: Cause.MARKED_EARLY, Cause.SWALLOWED: Cause.TIMEOUT_AS_FAILURE}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Found:
-    """The shortest of the ``runs`` that went wrong in one way, for one cause in one consumer."""
+    """A candidate for a finding: the shortest of the ``runs`` that went wrong in the same way, for one cause in one
+    consumer."""
 
     evidence: Evidence
     cause: Cause
     shows: frozenset[Harm]
-    """What these runs have harmed."""
+    """The harms of these runs, without their triggers."""
     harms: set[Harm]
-    """The same, with all that has caused it."""
+    """The harms of these runs, once for each trigger."""
     is_minor: bool = False
-    """Whether it is told only if no other story shows its harms."""
+    """Whether this candidate is reported only if no other finding shows its harms."""
     follows: frozenset[Harm] = frozenset()
-    """It is not told while one of these is."""
+    """Harms that explain this candidate. It is not reported while one of them is."""
     runs: int = 1
 
     @property
     def length(self) -> tuple[int, bool, int]:
-        """Returns the rank of a finding: the shortest story is reported. Among single faults a crash comes first, since its
-        story shows every step."""
+        """Returns a sort key by which the candidate with the shortest timeline is reported. Among single faults a crash comes
+        first, since its timeline shows every step."""
         faults = self.evidence.plan.values()
         return len(faults), not any(f.is_crash for f in faults), len(self.evidence.ending.recording.boundaries)
 
@@ -56,27 +57,30 @@ class Found:
 
     @property
     def is_misleading(self) -> bool:
-        """Only a call that has happened shows what is wrong with taking a timeout for a failure."""
+        """Whether this run is a poor example of treating a timeout as a failure. Its call really failed, and only a call that
+        did take effect shows what is wrong with that."""
         return self.cause is Cause.TIMEOUT_AS_FAILURE and self._has_failure
 
     def is_same_mistake(self, other: Found) -> bool:
-        """Returns whether both runs show what the code does after an error of one call, and the other one after a timeout."""
-        ours = self.evidence.struck
-        theirs = other.evidence.struck
+        """Returns whether both candidates show how the code handles an error of the same call: this one after a real failure,
+        ``other`` after a timeout."""
+        boundary = self.evidence.struck
+        other_boundary = other.evidence.struck
         if other.cause is not Cause.TIMEOUT_AS_FAILURE or not self._has_failure:
             return False
-        return ours is not None and theirs is not None and effect_of(ours) == effect_of(theirs)
+        return boundary is not None and other_boundary is not None and effect_of(boundary) == effect_of(other_boundary)
 
     def follows_from(self, others: Iterable[Found]) -> bool:
         """Returns whether another finding explains this one better."""
         return any(
-            (other.evidence.consumer == self.evidence.consumer and other.cause is _MENDED_WITH.get(self.cause))
+            (other.evidence.consumer == self.evidence.consumer and other.cause is _FIXED_WITH.get(self.cause))
             or (self.cause is Cause.OTHER is not other.cause and other.evidence.verdict == self.evidence.verdict)
             for other in others
         )
 
     def told(self, recording: Recording, undisturbed: Recording, own: OwnCode | None, traits: Trait) -> Finding:
-        """``recording`` is that of the same run once more. Both recordings have the user's lines."""
+        """Builds the finding to report, with its timeline, source line and remedy. ``recording`` is a second recording of the
+        failing run. Both recordings include the user's source lines."""
         evidence = self.evidence
         plan = self.evidence.plan
         verdict = self.evidence.verdict
@@ -86,7 +90,7 @@ class Found:
             lines.append(f"the invariant does not hold: {verdict.violation}")
         if verdict.runaway or verdict.deadlock:
             lines.append(verdict.runaway or "one of the two has failed with a deadlock")
-        kinds = {one.kind: one.text for one in recording.occurrences}
+        kinds = {occurrence.kind: occurrence.text for occurrence in recording.occurrences}
         name = kinds.get("shares") or kinds.get("remembers")
         if self.cause in (Cause.MEMORY, Cause.SHARED_MEMORY) and name and "forgets" not in kinds:
             lines.append(f"changed in memory: {name}")
@@ -97,7 +101,7 @@ class Found:
         traits |= traits_of_rows(evidence) | traits_of_threads(recording) | (Trait.ONCE if once else Trait.ANY)
         traits |= Trait.STATUS if Fault.STATUS_503 in plan.values() else Trait.ANY
         is_declared = self.cause is Cause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first  # by its decorator
-        where = None if is_declared else self._guilty_line(recording, undisturbed)
+        where = None if is_declared else self._line_to_change(recording, undisturbed)
         return Finding(
             self.cause,
             evidence.consumer,
@@ -109,7 +113,7 @@ class Found:
             remedy_for(self.cause, evidence.consumer, own, evidence.consumers, traits, call_at_hand(evidence)),
         )
 
-    def _guilty_line(self, recording: Recording, undisturbed: Recording) -> Where | None:
+    def _line_to_change(self, recording: Recording, undisturbed: Recording) -> Where | None:
         evidence = self.evidence
         verdict = self.evidence.verdict
         if (verdict.runaway or verdict.deadlock) and recording.raised_at is not None:
@@ -118,24 +122,24 @@ class Found:
             return line_at(recording, None, evidence.consumer)
         usual = [b for b in undisturbed.boundaries if b.consumer == evidence.consumer and b.where is not None]
         tables = {difference.table for difference in verdict.differences}
-        guilty = []
+        suspects = []
         if self.cause in OF_CALLS:
-            guilty = [b for b in usual if b.call is not None and f"call {b.call.name}" in tables]
+            suspects = [b for b in usual if b.call is not None and f"call {b.call.name}" in tables]
         elif self.cause is Cause.FILE_TWICE:
             writing = [b for b in usual if b.call is not None and b.call.name in ("file.append", "file.write")]
-            guilty = [b for b in writing if b.number == struck.number] or writing
+            suspects = [b for b in writing if b.number == struck.number] or writing
         elif self.cause is Cause.MARKED_EARLY:
             before = recording.boundaries[: struck.number + evidence.plan[struck.number].is_crash]
-            guilty = [b for b in before if b.message == struck.message and (is_effect(b) or b.call is not None)][-1:]
+            suspects = [b for b in before if b.message == struck.message and (is_effect(b) or b.call is not None)][-1:]
         elif self.cause is Cause.ACKNOWLEDGED_FIRST and struck.kind is Kind.ACK and not struck.users:
-            guilty = [b for b in usual if b.number > struck.number and b.durable]
-        return guilty[0].where if guilty else line_at(recording, recording.boundaries[struck.number], evidence.consumer)
+            suspects = [b for b in usual if b.number > struck.number and b.durable]
+        return suspects[0].where if suspects else line_at(recording, recording.boundaries[struck.number], evidence.consumer)
 
-    def _definition(self, own: OwnCode | None) -> Where | None:
+    def _definition(self, user_code: OwnCode | None) -> Where | None:
         """Returns the first line of the function that the finding is about."""
         evidence = self.evidence
-        if own is not None and evidence.consumer == own.name:
-            return own.where
+        if user_code is not None and evidence.consumer == user_code.name:
+            return user_code.where
         handlers = evidence.consumers[evidence.consumer].handlers if evidence.consumer in evidence.consumers else {}
         handler = handlers.get(kind_of_message(evidence.struck.message)) if evidence.struck else None
         return None if handler is None else defined_at(handler.function)

@@ -19,7 +19,7 @@ from bothends.telemetry.logs import one_line
 __all__ = ["INVARIANT", "WORK", "By", "Comparison", "Harm", "How", "is_harm"]
 
 WORK, INVARIANT = "the work", "the invariant"
-"""What is harmed, if that is no table, call or event."""
+"""The names of what is harmed if that is not a table, a call or an event."""
 _REFUSAL = "a refusal"
 """What is missing if two calls succeed, although only one of them may."""
 _OUTSIDE = ("call ", "event ")
@@ -27,13 +27,15 @@ _NUMBER = re.compile(r"-?\d+(\.\d+)?")
 
 
 class How(enum.StrEnum):
+    """The way in which a table, call or event is harmed: the "lost" in ``orders.paid lost by a crash``."""
+
     LOST = "lost"
     DOUBLED = "doubled"
     EXTRA = "added"
     """The undisturbed run makes no such row or call."""
     DIFFERENT = "different"
     UNDONE = "left undone"
-    """An attempt has ended before it, and its other effects remain beside those of the next attempt."""
+    """An attempt ended before this work, and its other effects remain beside those of the next attempt."""
     EARLY = "ahead of the commit"
     STUCK = "stuck"
     DEADLOCKED = "deadlocked"
@@ -41,6 +43,8 @@ class How(enum.StrEnum):
 
 
 class By(enum.StrEnum):
+    """What triggers a harm: the "a crash" in ``orders.paid lost by a crash``."""
+
     NOTHING = ""
     REPEAT = "a repeat"
     LATE_REPEAT = "a late repeat"
@@ -56,7 +60,7 @@ class By(enum.StrEnum):
 
     @property
     def is_compound(self) -> bool:
-        """Whether it is a simpler fault and something more. It then harms at least what that fault does."""
+        """Whether this trigger combines a simpler fault with something more. It then harms at least what that fault does."""
         return self in (By.OUTAGE, By.CRASH_AND_RACE, By.PAIR)
 
 
@@ -64,13 +68,16 @@ _HARM = re.compile(rf"\S.* ({'|'.join(How)})( by ({'|'.join(filter(None, By))}))
 
 
 def is_harm(text: str) -> bool:
-    """Returns whether the text has the form of a harm."""
+    """Returns whether ``text`` has the form of a harm, such as ``orders.paid lost by a crash``."""
     return _HARM.fullmatch(text) is not None
 
 
 class Harm(NamedTuple):
-    """``tables`` has one name of the saved state, or all that an attempt has left undone. ``column`` is empty if whole rows
-    are harmed. A harm that occurs at several places in the code is there once for each number of ``places`` up to theirs."""
+    """What a run has harmed, how, and by which trigger, as in ``orders.paid lost by a crash``.
+
+    ``tables`` has one table name of the saved state, or all tables that an attempt has left undone. ``column`` is empty if
+    whole rows are harmed. A harm that occurs at n places in the code exists n times, with ``places`` from 1 to n.
+    """
 
     tables: tuple[str, ...]
     column: str
@@ -88,7 +95,7 @@ class Harm(NamedTuple):
 
     @property
     def effect(self) -> Harm:
-        """The harm, whatever has caused it, and wherever."""
+        """This harm without its trigger and its number of places."""
         return self._replace(by=By.NOTHING, places=1)
 
     @property
@@ -97,7 +104,8 @@ class Harm(NamedTuple):
 
     @property
     def rank(self) -> int:
-        """0 for the worst. What has reached another system comes first, since no update takes it back."""
+        """The severity of the harm, with 0 for the worst. What has reached another system comes first, since no update takes it
+        back."""
         if self.how is How.BROKEN:
             return 2
         if self.tables[0] in (DEAD, WAITING, ERRORS) or self.how not in (How.DOUBLED, How.EXTRA, How.DIFFERENT):
@@ -107,7 +115,8 @@ class Harm(NamedTuple):
         return 0 if self.tables[0].startswith(_OUTSIDE) else 4
 
     def covers(self, other: Harm) -> bool:
-        """Returns whether a story of this harm shows the other one too. What is lost as a whole is also lost in part."""
+        """Returns whether a finding that shows this harm shows ``other`` too. For example, a lost row includes the loss of its
+        columns."""
         if self.how is other.how is How.UNDONE:
             return set(other.tables) <= set(self.tables)
         is_part = self.how is How.LOST and other.how in (How.LOST, How.DIFFERENT) and self.column in ("", other.column)
@@ -115,13 +124,14 @@ class Harm(NamedTuple):
 
 
 def _without_secrets(name: str) -> str:
-    """Hides tokens in the path of a URL, since a baseline is committed."""
+    """Hides tokens in the URL path of an outside call's name, since the baseline file is committed to version control."""
     server, slash, path = name.partition("/")
     return server + slash + shown("path", path) if path else name
 
 
 class Comparison(NamedTuple):
-    """Reads harms from the differences to ``reference``. ``start`` is the state with which each run begins."""
+    """Classifies the differences between a run and the ``reference`` run as harms. ``start`` is the state with which each run
+    begins."""
 
     start: SavedState
     reference: SavedState
@@ -129,16 +139,16 @@ class Comparison(NamedTuple):
 
     def harms(self, differences: Iterable[Difference]) -> set[Harm]:
         harms = set()
-        for one in differences:
-            if one.missing == ((_REFUSAL,),):  # whichever of two calls it was
+        for difference in differences:
+            if difference.missing == ((_REFUSAL,),):  # whichever of two calls it was
                 harms.add(Harm((_REFUSAL,), "", How.LOST))
             else:
-                harms |= {Harm((one.table,), column, how) for column, how in self._changes(one)}
+                harms |= {Harm((difference.table,), column, how) for column, how in self._changes(difference)}
         return harms
 
     def _changes(self, difference: Difference) -> Iterator[tuple[str, How]]:
-        """Yields each column that is harmed, or an empty name for whole rows. One does not make up for another: a mail that
-        is sent twice does not stand for one that is lost."""
+        """Yields each harmed column of ``difference`` with the kind of harm. The name is empty for whole rows. Harms do not
+        cancel out: a mail that is sent twice does not make up for one that is lost."""
         table = difference.table
         before = self.masks.apply(self.start, table)
         usual = self.masks.apply(self.reference, table)
@@ -157,26 +167,27 @@ class Comparison(NamedTuple):
         changed = False
         for place, name in enumerate(difference.columns):
             expected = _column(missing, place)
-            found = _column(surplus, place)
-            if expected - found and found - expected:
+            actual = _column(surplus, place)
+            if expected - actual and actual - expected:
                 changed = True
-                yield name, How.LOST if self._falls_short(table, name, expected - found, found - expected) else How.DIFFERENT
+                yield name, How.LOST if self._falls_short(table, name, expected - actual, actual - expected) else How.DIFFERENT
         if not changed:  # the same values, in other rows
             yield "", How.DIFFERENT
 
-    def _falls_short(self, table: str, name: str, expected: Counter[str], found: Counter[str]) -> bool:
-        """Returns whether a column has kept the values of the start, or its numbers have only gone a part of the way."""
-        if expected.keys() == {MASKED} and not any(MASKED in value for value in found):  # the run's own value is not there
+    def _falls_short(self, table: str, name: str, expected: Counter[str], actual: Counter[str]) -> bool:
+        """Returns whether an update of the column ``name`` was lost: it still has its start values, or its numbers have changed
+        by only a part of the expected amount."""
+        if expected.keys() == {MASKED} and not any(MASKED in value for value in actual):  # the run's own value is not there
             return True
         columns = self.start.columns.get(table, ())
         if name not in columns or columns != self.reference.columns.get(table):
             return False
         before = _column(self.masks.apply(self.start, table).elements(), columns.index(name))
         usual = _column(self.masks.apply(self.reference, table).elements(), columns.index(name))
-        if not found - (before - usual):
+        if not actual - (before - usual):
             return True
         steps = _change(before - usual, usual - before)
-        error = _change(expected, found)
+        error = _change(expected, actual)
         return steps is not None and error is not None and steps * error < 0 and abs(error) <= abs(steps)
 
 
@@ -185,7 +196,7 @@ def _column(rows: Iterable[Row], place: int) -> Counter[str]:
 
 
 def _change(old: Counter[str], new: Counter[str]) -> Decimal | None:
-    """Returns by how much the sum has grown, if as many numbers have taken the place of the old ones."""
+    """Returns the sum of the ``new`` values minus that of the ``old``, or None unless both are equally many numbers."""
     if old.total() != new.total() or not all(map(_NUMBER.fullmatch, old + new)):
         return None
     return sum(map(Decimal, new.elements()), Decimal()) - sum(map(Decimal, old.elements()), Decimal())

@@ -1,7 +1,8 @@
-"""Keeps what the runs of a search have harmed, and chooses the few stories that show all of it.
+"""Collects the harms of all runs of a search, and chooses the few findings that show them all.
 
-Each cause in each consumer gets one story: the one with the worst harm, then with the most, then the shortest. A harm that
-none of them shows gets a further story. What the baseline accepts is taken out of a run first, so it takes no story's place.
+Each cause in each consumer gets one finding: the run with the worst harm, then with the most harms, then the shortest. A harm
+that none of them shows gets a further finding. Harms that the baseline accepts are removed from a run first, so that they
+displace no finding.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ FINDINGS_MAX = 20
 
 @dataclass(slots=True)
 class _Told:
-    """A finding, the harms that its story shows, and all that it stands for."""
+    """A finding that was chosen for the report, with the harms that its timeline ``shows``, and all the ``harms`` and ``runs``
+    that it represents."""
 
     finding: Finding
     shows: Set[Harm]
@@ -38,20 +40,21 @@ class _Told:
 
 @dataclass(slots=True)
 class Ledger:
-    """With ``repeat_is_new``, what a repeat doubles or changes is no harm."""
+    """Collects the harms of failing runs, and turns them into a short list of findings. With ``repeat_is_new``, what a repeated
+    call doubles or changes is not a harm."""
 
     baseline: Baseline
     own: OwnCode | None
     repeat_is_new: bool
     notes: list[str] = field(default_factory=list)
-    """What ``findings`` has left out."""
+    """Notes for the report about what ``findings`` has left out."""
     _found: dict[tuple[object, ...], Found] = field(default_factory=dict)
     _places: Places = field(default_factory=Places)
     _by_simple_faults: set[Harm] = field(default_factory=set)
     _without_faults: list[tuple[Finding, Harm]] = field(default_factory=list)
 
     def note(self, damages: Iterable[Damage]) -> bool:
-        """Notes the damage of one run. Returns whether any of it is not accepted."""
+        """Records the harms of one run. Returns whether any of them is not accepted by the baseline."""
         is_wrong = False
         for damage in damages:
             evidence = damage.evidence
@@ -88,57 +91,70 @@ class Ledger:
         return not (self.repeat_is_new and harm.by is By.REPEAT) or harm.how in (How.STUCK, How.BROKEN)
 
     def _cause_of(self, evidence: Evidence) -> Cause:
-        own = self.own
-        return own_cause_of(evidence, own) if own is not None and evidence.consumer == own.name else cause_of(evidence)
+        user_code = self.own
+        return (
+            own_cause_of(evidence, user_code)
+            if user_code is not None and evidence.consumer == user_code.name
+            else cause_of(evidence)
+        )
 
     def _is_explained(self, evidence: Evidence) -> bool:
-        """Returns whether the remedy of another finding mends this run too: a race that ends as a call without a key does, or
-        a copy from the relay at consumers that are known not to bear one."""
+        """Returns whether the remedy of another finding fixes this run too. That holds for a race with the same result as a
+        call without an idempotency key, and for a duplicate from the relay at consumers that already have a finding."""
         known = self._found.values()
         if isinstance(evidence.plan, Meeting):
-            return any(found.evidence.verdict == evidence.verdict and found.cause in OF_CALLS for found in known)
+            return any(candidate.evidence.verdict == evidence.verdict and candidate.cause in OF_CALLS for candidate in known)
         if evidence.struck is None or evidence.struck.consumer:
             return False
         repeated = {consumer for consumer, _ in evidence.repeated} or ({evidence.consumer} & {evidence.own})
-        return bool(repeated) and repeated <= {found.evidence.consumer for found in known}
+        return bool(repeated) and repeated <= {candidate.evidence.consumer for candidate in known}
 
     def _keep(self, fresh: Found) -> None:
         key = (fresh.cause, fresh.evidence.consumer, fresh.shows, fresh.is_minor, fresh.follows)
-        if (found := self._found.setdefault(key, fresh)) is not fresh:
-            shorter = min(found, fresh, key=_preference)
-            self._found[key] = replace(shorter, harms=found.harms | fresh.harms, runs=found.runs + 1)
+        if (known := self._found.setdefault(key, fresh)) is not fresh:
+            shorter = min(known, fresh, key=_preference)
+            self._found[key] = replace(shorter, harms=known.harms | fresh.harms, runs=known.runs + 1)
 
     def findings(self, tell: Callable[[Found], Finding | None]) -> list[Finding]:
-        """Returns the findings, the worst first. ``tell`` returns None for a run that does not end wrong a second time."""
+        """Returns the findings to report, the worst first. ``tell`` reruns a candidate and builds its finding, or returns None
+        if the run does not fail a second time."""
         pool = list(self._found.values())
         stories: dict[Found, Finding | None] = {}
-        while untold := [found for found in _choose(pool)[:FINDINGS_MAX] if found not in stories]:
-            stories |= {found: tell(found) for found in untold}
-            pool = [found for found in pool if stories.get(found, True)]
+        while unconfirmed := [candidate for candidate in _choose(pool)[:FINDINGS_MAX] if candidate not in stories]:
+            stories |= {candidate: tell(candidate) for candidate in unconfirmed}
+            pool = [candidate for candidate in pool if stories.get(candidate, True)]
         if not all(stories.values()):
             self.notes.append("a difference that did not show again, from a fresh start, is left out")
         chosen = _choose(pool)
-        told = [_Told(story, found.shows, found) for found in chosen[:FINDINGS_MAX] if (story := stories[found]) is not None]
-        _share_out(pool, told)
-        self._add_those_without_faults(told)
-        told.sort(key=lambda one: _worst(one.shows))
-        if (left := len(told[FINDINGS_MAX:]) + len(chosen[FINDINGS_MAX:])) > 0:
+        reported = [
+            _Told(story, candidate.shows, candidate)
+            for candidate in chosen[:FINDINGS_MAX]
+            if (story := stories[candidate]) is not None
+        ]
+        _assign_to_findings(pool, reported)
+        self._add_those_without_faults(reported)
+        reported.sort(key=lambda entry: _worst(entry.shows))
+        if (left := len(reported[FINDINGS_MAX:]) + len(chosen[FINDINGS_MAX:])) > 0:
             self.notes.append(f"only the {FINDINGS_MAX} worst findings are shown, and {left} more are left out")
         return [
-            replace(one.finding, runs=max(one.runs, 1), harms=tuple(map(str, _by_rank(one.harms))))
-            for one in told[:FINDINGS_MAX]
+            replace(entry.finding, runs=max(entry.runs, 1), harms=tuple(map(str, _by_rank(entry.harms))))
+            for entry in reported[:FINDINGS_MAX]
         ]
 
-    def _add_those_without_faults(self, told: list[_Told]) -> None:
+    def _add_those_without_faults(self, reported: list[_Told]) -> None:
         for finding, harm in self._without_faults:
-            alike = (one for one in told if (one.finding.cause, one.finding.consumer) == (finding.cause, finding.consumer))
-            for one in alike:
-                calls = {other.tables for other in (*one.shows, *one.harms) if other.tables[0].startswith("call ")}
+            alike = (
+                entry
+                for entry in reported
+                if (entry.finding.cause, entry.finding.consumer) == (finding.cause, finding.consumer)
+            )
+            for entry in alike:
+                calls = {other.tables for other in (*entry.shows, *entry.harms) if other.tables[0].startswith("call ")}
                 if not calls or harm.tables in calls:
-                    one.harms.add(harm)
+                    entry.harms.add(harm)
                     break
             else:
-                told.append(_Told(finding, {harm}, harms={harm}))
+                reported.append(_Told(finding, {harm}, harms={harm}))
 
 
 def _by_rank(harms: Iterable[Harm]) -> list[Harm]:
@@ -150,46 +166,62 @@ def _worst(harms: Iterable[Harm]) -> int:
 
 
 def _choose(pool: Sequence[Found]) -> list[Found]:
-    """Returns the runs whose stories are told, the worst first."""
-    reported = {harm for found in pool for harm in found.harms}
-    pool = [found for found in pool if not found.follows & reported]
+    """Chooses the candidates that become findings, so that each harm is shown by one of them. The worst comes first."""
+    reported = {harm for candidate in pool for harm in candidate.harms}
+    pool = [candidate for candidate in pool if not candidate.follows & reported]
     groups: dict[tuple[Cause, str], list[Found]] = {}
-    for found in pool:
-        if not found.is_minor:
-            groups.setdefault((found.cause, found.evidence.consumer), []).append(found)
+    for candidate in pool:
+        if not candidate.is_minor:
+            groups.setdefault((candidate.cause, candidate.evidence.consumer), []).append(candidate)
     best = [min(group, key=_preference) for group in groups.values()]
-    chosen = [found for found in best if not found.follows_from(best)]
-    unshown = {found: _without(found.shows, chosen) for found in pool if not any(map(found.is_same_mistake, chosen))}
-    while unshown := {found: harms for found, harms in unshown.items() if harms}:
-        chosen.append(min(unshown, key=lambda one: (_worst(unshown[one]), -len(unshown[one]), one.is_minor, one.length)))
-        unshown = {found: _without(harms, chosen[-1:]) for found, harms in unshown.items()}
-    return sorted(chosen, key=lambda found: _worst(found.shows))
+    chosen = [candidate for candidate in best if not candidate.follows_from(best)]
+    unshown = {
+        candidate: _without(candidate.shows, chosen) for candidate in pool if not any(map(candidate.is_same_mistake, chosen))
+    }
+    while unshown := {candidate: harms for candidate, harms in unshown.items() if harms}:
+        chosen.append(
+            min(
+                unshown,
+                key=lambda candidate: (
+                    _worst(unshown[candidate]),
+                    -len(unshown[candidate]),
+                    candidate.is_minor,
+                    candidate.length,
+                ),
+            )
+        )
+        unshown = {candidate: _without(harms, chosen[-1:]) for candidate, harms in unshown.items()}
+    return sorted(chosen, key=lambda candidate: _worst(candidate.shows))
 
 
-def _preference(found: Found) -> tuple[object, ...]:
-    return found.is_misleading, _worst(found.shows), -len(found.shows), found.length
+def _preference(candidate: Found) -> tuple[object, ...]:
+    return candidate.is_misleading, _worst(candidate.shows), -len(candidate.shows), candidate.length
 
 
 def _without(harms: Set[Harm], chosen: Sequence[Found]) -> set[Harm]:
-    return {harm for harm in harms if not any(shown.covers(harm) for found in chosen for shown in found.shows)}
+    return {harm for harm in harms if not any(shown.covers(harm) for candidate in chosen for shown in candidate.shows)}
 
 
-def _share_out(pool: Sequence[Found], told: Sequence[_Told]) -> None:
-    """Gives each harm and each run to the finding that stands for it."""
-    for found in pool:
-        for harm in found.harms:
-            if (holder := _holder(told, found, harm)) is not None:
+def _assign_to_findings(pool: Sequence[Found], reported: Sequence[_Told]) -> None:
+    """Adds the harms and the run count of each candidate in ``pool`` to the reported finding that represents it."""
+    for candidate in pool:
+        for harm in candidate.harms:
+            if (holder := _representative(reported, candidate, harm)) is not None:
                 holder.harms.add(harm)
-        holder = _holder(told, found, _by_rank(found.shows)[0])
-        if holder is not None and (not found.follows or holder.finding.cause is found.cause):
-            holder.runs += found.runs
+        holder = _representative(reported, candidate, _by_rank(candidate.shows)[0])
+        if holder is not None and (not candidate.follows or holder.finding.cause is candidate.cause):
+            holder.runs += candidate.runs
 
 
-def _holder(told: Sequence[_Told], found: Found, harm: Harm) -> _Told | None:
-    """Returns the finding of the same mistake, else one whose story shows the harm, else what it follows from: if possible, one
-    of the same consumer and cause."""
-    showing = [one for one in told if one.found is not None and found.is_same_mistake(one.found)]
-    showing = showing or [one for one in told if any(shown.covers(harm) for shown in one.shows)]
-    showing = showing or [one for one in told if any(shown.covers(other) for shown in one.shows for other in found.follows)]
-    consumer = found.evidence.consumer
-    return max(showing, key=lambda one: (one.finding.consumer == consumer, one.finding.cause is found.cause), default=None)
+def _representative(reported: Sequence[_Told], candidate: Found, harm: Harm) -> _Told | None:
+    """Returns the reported finding that represents a candidate's ``harm``: one for the same mistake, else one that shows the
+    harm, else one that the candidate follows from. A finding of the same consumer and cause is preferred."""
+    showing = [entry for entry in reported if entry.found is not None and candidate.is_same_mistake(entry.found)]
+    showing = showing or [entry for entry in reported if any(shown.covers(harm) for shown in entry.shows)]
+    showing = showing or [
+        entry for entry in reported if any(shown.covers(other) for shown in entry.shows for other in candidate.follows)
+    ]
+    consumer = candidate.evidence.consumer
+    return max(
+        showing, key=lambda entry: (entry.finding.consumer == consumer, entry.finding.cause is candidate.cause), default=None
+    )

@@ -25,7 +25,7 @@ NAMES_MAX = 10
 
 
 def listed(names: Iterable[str]) -> str:
-    """Joins the first few different names."""
+    """Joins the first ``NAMES_MAX`` distinct names with commas, and says how many more there are."""
     different = list(dict.fromkeys(names))
     return ", ".join(different[:NAMES_MAX]) + (f" and {len(different) - NAMES_MAX} more" if len(different) > NAMES_MAX else "")
 
@@ -44,9 +44,9 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
     calls = [b.call for b in undisturbed.recording.boundaries if b.call is not None]
     if paths := [shown("path", path) for call in calls if call.effect is Effect.FILE for _, path in call.arguments]:
         yield f"changes of files go to a scratch folder: {listed(paths)}"
-    if folders := [one.text for one in undisturbed.recording.occurrences if one.kind == KEEPS]:
+    if folders := [occurrence.text for occurrence in undisturbed.recording.occurrences if occurrence.kind == KEEPS]:
         yield f"taken for caches or a library's own files, and not compared: those in {listed(folders)}"
-    if any(one.kind == "atexit" for one in undisturbed.recording.occurrences):
+    if any(occurrence.kind == "atexit" for occurrence in undisturbed.recording.occurrences):
         yield "what the code gives to atexit.register does not run, and is not checked"
     keyed = [b for b in undisturbed.recording.boundaries if b.call is not None and b.call.key and not b.call.doubtful]
     messages: dict[object, set[str]] = {}
@@ -57,33 +57,41 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
     yield from _idle_items(simulation, undisturbed.recording)
     for row in undisturbed.saved_state.rows.get(DEAD, ()):
         yield f"undisturbed, {row[1]} ends as a dead letter of {row[0]}: {row[2]}"
-    for one in undisturbed.recording.occurrences:
-        if one.kind == "outcome" and one.text.startswith("refused") and simulation.project is not None:
-            yield f"undisturbed, {one.message} is {one.text}"
-    if raised := [f"{one.message} raises {one.text}" for one in _errors_of_calls(simulation, undisturbed)]:
+    for occurrence in undisturbed.recording.occurrences:
+        if occurrence.kind == "outcome" and occurrence.text.startswith("refused") and simulation.project is not None:
+            yield f"undisturbed, {occurrence.message} is {occurrence.text}"
+    if raised := [f"{occurrence.message} raises {occurrence.text}" for occurrence in _errors_of_calls(simulation, undisturbed)]:
         yield f"undisturbed, {listed(raised)}; it is made again, and what that attempt skips is not checked"
-    if logged := [one.text for one in undisturbed.recording.occurrences if one.kind == "logs"]:
+    if logged := [occurrence.text for occurrence in undisturbed.recording.occurrences if occurrence.kind == "logs"]:
         yield f"undisturbed, the code logs an error: {listed(logged)}"
 
 
 def _errors_of_calls(simulation: Simulation, undisturbed: Ending) -> list[Occurrence]:
-    """Returns the errors of calls that have succeeded in a later attempt."""
+    """Returns the errors that the checked function raised in the undisturbed run, for calls that succeeded in a later
+    attempt."""
     recording = undisturbed.recording
-    errors = (one for one in recording.occurrences if one.kind == "raises" and one.message in recording.accepted)
+    errors = (
+        occurrence
+        for occurrence in recording.occurrences
+        if occurrence.kind == "raises" and occurrence.message in recording.accepted
+    )
     return [] if simulation.project is None else list(errors)
 
 
 def _idle_items(simulation: Simulation, recording: Recording) -> Iterator[str]:
-    """Names what the case has given in vain, unless that is all of it, which is a result of its own."""
-    own = simulation.own
-    if own is not None and own.is_plain:
+    """Yields a note for each sample call that changes nothing, and for event types that no handler gets. If that is true of all
+    of them, it is reported separately."""
+    user_code = simulation.own
+    if user_code is not None and user_code.is_plain:
         working = {b.message for b in recording.boundaries if b.users and b.durable}
-        working |= {one.message for one in recording.occurrences if one.kind == "outcome"}
-        calls = [own.label(number) for number in range(1, len(own.messages) + 1)]
+        working |= {occurrence.message for occurrence in recording.occurrences if occurrence.kind == "outcome"}
+        calls = [user_code.label(number) for number in range(1, len(user_code.messages) + 1)]
         for name in calls if working.intersection(calls) else ():
             if name not in working:
                 yield f"undisturbed, {name} changes nothing, so little is tried with it"
-    handled = {one.message for one in recording.occurrences if one.kind == "ran"} | {name for _, name in recording.given_up}
+    handled = {occurrence.message for occurrence in recording.occurrences if occurrence.kind == "ran"} | {
+        name for _, name in recording.given_up
+    }
     handled |= {b.message for b in recording.boundaries if b.kind is Kind.POLL}
     kinds = set(map(kind_of_message, handled))
     if handled and (idle := [kind for kind in simulation.database.given_types if kind not in kinds]):
@@ -91,7 +99,7 @@ def _idle_items(simulation: Simulation, recording: Recording) -> Iterator[str]:
 
 
 def closing_notes(simulation: Simulation) -> Iterator[str]:
-    """Yields what is known only after all runs."""
+    """Yields the report's notes that are known only after all runs, such as ignored names that matched nothing."""
     for name in simulation.ignore:
         if name not in simulation.ignored:
             yield f"{name} is ignored, but no table, column, call or file has that name; write it as a finding does"
@@ -114,11 +122,18 @@ def not_tried(
     moot: int,
     stalled: bool,
 ) -> Iterator[str]:
-    """``met`` counts the runs in which two messages were handled at the same time, ``moot`` those in which one had to wait.
-    ``stalled`` says that one has waited outside of the database."""
+    """Yields descriptions of what the exploration has not tried, for the report.
+
+    ``met`` counts the runs in which two messages were handled concurrently, ``moot`` those in which one had to wait for the
+    other. ``stalled`` says that a message waited for something other than the database.
+    """
     recording = references.undisturbed.recording
-    own = simulation.own
-    ran = {(one.consumer, one.message.rpartition(" #")[0]) for one in recording.occurrences if one.kind == "ran"}
+    user_code = simulation.own
+    ran = {
+        (occurrence.consumer, occurrence.message.rpartition(" #")[0])
+        for occurrence in recording.occurrences
+        if occurrence.kind == "ran"
+    }
     idle = [
         (consumer, kind)
         for consumer in consumers.values()
@@ -132,13 +147,13 @@ def not_tried(
         yield f"jobs that the case does not return ({listed(jobs)})"
     if simulation.jobs:
         yield "a job at the same time as a handler"
-    if own is not None and own.is_loop:
+    if user_code is not None and user_code.is_loop:
         yield "two loops at once"
-    elif own is not None and len(own.messages) == 1:
+    elif user_code is not None and len(user_code.messages) == 1:
         yield "two different calls at once (give a second one)"
     elif not met and not moot:
         yield "two messages at once (they need different keys or consumers, and a read or a call)"
-    if own is not None and not own.is_loop and len(own.messages) > 1:
+    if user_code is not None and not user_code.is_loop and len(user_code.messages) > 1:
         yield "calls in another order"
     calls = [b.call for b in recording.boundaries if b.kind is Kind.CALL and b.call is not None]
     if queued := [call.name for call in calls if call.effect is Effect.ONCE]:
@@ -159,7 +174,7 @@ def not_tried(
         yield f"the values of {listed(varying)}, which differ from run to run (an invariant can judge them)"
     if ignored := [name for name in simulation.ignore if name in simulation.ignored]:
         yield f"what is ignored ({listed(ignored)})"
-    if endless := [one.text for one in recording.occurrences if one.kind == ENDLESS]:
+    if endless := [occurrence.text for occurrence in recording.occurrences if occurrence.kind == ENDLESS]:
         yield f"more than {GENERATIONS_MAX} timers in a row of which each sets the next ({listed(endless)})"
     if depth == 1:
         yield "two faults in one run (--depth 2)"

@@ -1,4 +1,4 @@
-"""Finds the likely cause of a difference in a loop or a function of the user's."""
+"""Finds the likely cause of a difference in the user's own consumer loop or function, which no worker runs."""
 
 from __future__ import annotations
 
@@ -24,18 +24,23 @@ __all__ = ["own_cause_of", "without_faults"]
 
 _GETS = (Kind.RECEIVE, Kind.POLL)
 _OUTSIDE = ("call ", FILES)
-"""Begin the names of the tables that no rollback undoes."""
+"""Prefixes of the saved tables whose effects no rollback undoes: outside calls and files."""
 
 
 def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
-    """Returns a finding if the code gets stuck, or does nothing that can be disturbed, in the undisturbed run."""
+    """Returns a finding if the user's loop or function fails, gets stuck, or does nothing that a fault could hit, in the
+    undisturbed run."""
     recording = ending.recording
-    own = [b for b in recording.boundaries if b.consumer == code.name and b.message]
-    errors = [one.text for one in recording.occurrences if one.kind == "raises"]
-    refusals = [one.text for one in recording.occurrences if one.kind == "outcome" and one.consumer == code.name]
+    steps = [b for b in recording.boundaries if b.consumer == code.name and b.message]
+    errors = [occurrence.text for occurrence in recording.occurrences if occurrence.kind == "raises"]
+    refusals = [
+        occurrence.text
+        for occurrence in recording.occurrences
+        if occurrence.kind == "outcome" and occurrence.consumer == code.name
+    ]
     remedy = ""
     if ending.runaway is not None and errors:
-        others_pass = code.is_loop and len({b.message for b in own}) > 1
+        others_pass = code.is_loop and len({b.message for b in steps}) > 1
         cause = Cause.BAD_MESSAGE if others_pass else Cause.FAILS
         ended = f"{ending.runaway}: {errors[-1]}"
     elif ending.runaway is not None and code.is_plain:
@@ -50,10 +55,10 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
     elif code.is_plain and refusals and len(refusals) == len(code.messages):
         cause = Cause.FAILS
         ended = f"{errors[0]}; later attempts were {refusals[-1]}" if errors else refusals[-1]
-    elif ending.runaway is None and code.is_plain and not any(b.durable and b.users for b in own):
+    elif ending.runaway is None and code.is_plain and not any(b.durable and b.users for b in steps):
         cause = Cause.NOTHING_RAN
         ended = "no call has changed anything"
-    elif ending.runaway is None and not any(b.kind in (Kind.SQL, Kind.CALL, Kind.PUBLISH) for b in own):
+    elif ending.runaway is None and not any(b.kind in (Kind.SQL, Kind.CALL, Kind.PUBLISH) for b in steps):
         cause = Cause.NOTHING_RAN
         ended = "no message led to a statement or a call"
     else:
@@ -64,7 +69,8 @@ def without_faults(code: OwnCode, ending: Ending) -> Finding | None:
 
 
 def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
-    """Returns the likeliest cause. A message that never came again is told from one whose second run went wrong."""
+    """Returns the likeliest cause of a failing run of the user's own loop or function. It distinguishes a message that was
+    never delivered again from one whose second run went wrong."""
     recording = evidence.ending.recording
     verdict = evidence.verdict
     if not recording.applied:
@@ -75,8 +81,8 @@ def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
         return Cause.BAD_MESSAGE
     if verdict.runaway is not None:
         return of_attempts(evidence) or Cause.NO_END
-    if (found := of_fault(evidence) or of_attempts(evidence)) is not None:
-        return found
+    if (cause := of_fault(evidence) or of_attempts(evidence)) is not None:
+        return cause
     if fault is Fault.TIMER:
         return Cause.TIMER
     evidence = _without_side_effects(evidence)
@@ -95,8 +101,8 @@ def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
             continue  # it follows from the other difference
         is_outside = difference.table.startswith("call ") or (only_events and difference.table == PRODUCED)
         if is_outside and len(difference.surplus) > len(difference.missing):
-            found = of_outside(evidence, difference) or Cause.OTHER
-            return Cause.NEW_IDENTITY if difference.table in repeatable and found is not Cause.BEFORE_COMMIT else found
+            cause = of_outside(evidence, difference) or Cause.OTHER
+            return Cause.NEW_IDENTITY if difference.table in repeatable and cause is not Cause.BEFORE_COMMIT else cause
     if only_files_are_doubled(verdict.differences):
         return Cause.FILE_TWICE
     if not _has_copies(evidence) and _is_redone_afterwards(evidence):
@@ -106,7 +112,9 @@ def own_cause_of(evidence: Evidence, code: OwnCode) -> Cause:
 
 def _has_copies(evidence: Evidence) -> bool:
     counts = Counter(b.message for b in evidence.ending.recording.boundaries if b.kind in _GETS)
-    return max(counts.values(), default=0) > 1 or any(one.kind == "retries" for one in evidence.ending.recording.occurrences)
+    return max(counts.values(), default=0) > 1 or any(
+        occurrence.kind == "retries" for occurrence in evidence.ending.recording.occurrences
+    )
 
 
 def _is_redone_afterwards(evidence: Evidence) -> bool:
@@ -117,16 +125,17 @@ def _is_redone_afterwards(evidence: Evidence) -> bool:
 
 def _of_loss(evidence: Evidence, struck: Boundary) -> Cause:
     recording = evidence.ending.recording
-    stopped = any(one.kind == "dies" and one.after > struck.number for one in recording.occurrences)
+    stopped = any(occurrence.kind == "dies" and occurrence.after > struck.number for occurrence in recording.occurrences)
     is_answered = any(b.kind is Kind.ACK and b.message == struck.message for b in recording.boundaries[: struck.number])
-    if not stopped and not (is_answered and any(one.kind == "raises" for one in recording.occurrences)):
+    if not stopped and not (is_answered and any(occurrence.kind == "raises" for occurrence in recording.occurrences)):
         return Cause.SWALLOWED
     has_timer = any(b.kind is Kind.STORE for b in recording.boundaries)
     return Cause.TIMER if has_timer else Cause.ACKNOWLEDGED_FIRST
 
 
 def _without_side_effects(evidence: Evidence) -> Evidence:
-    """If the last attempt leaves work out, drops the differences in other tables, such as a log with a row for each attempt."""
+    """If the last attempt skipped work, returns ``evidence`` without the differences in other tables, such as a log with a row
+    for each attempt."""
     left_out = subjects_of(_left_out(evidence))
     kept = evidence.verdict.only(lambda d: subject_named(d.table) in left_out or d.table.startswith((*_OUTSIDE, "event ")))
     is_lost = any(len(d.surplus) <= len(d.missing) for d in kept.differences)
@@ -134,7 +143,8 @@ def _without_side_effects(evidence: Evidence) -> Evidence:
 
 
 def _left_out(evidence: Evidence) -> list[Boundary]:
-    """Returns the effects on what differs that the undisturbed attempt has, and the last one has not."""
+    """Returns the writes and calls that the last attempt skipped, compared with the undisturbed run, as far as they affect the
+    tables or calls that differ."""
     attempts = evidence.attempts
     subjects = evidence.subjects
     return [b for b in (attempts.left_out() if attempts else ()) if not subjects or subjects & subjects_of([b])]
@@ -164,9 +174,9 @@ def _of_second_run(evidence: Evidence, is_plain: bool) -> Cause:
 
 
 def _stops_halfway(evidence: Evidence, attempts: Attempts) -> bool:
-    """Returns whether an attempt has stopped between two commits that both have a part in the difference.
+    """Returns whether an attempt stopped between two commits that both contribute to the difference.
 
-    The second one has if it writes what differs too, or the mark by which a plain copy does no harm.
+    The second commit contributes if it also writes a table that differs, or the marker that makes a plain duplicate harmless.
     """
     subjects = evidence.subjects
     for done, rest in attempts.halves():
@@ -180,7 +190,8 @@ def _stops_halfway(evidence: Evidence, attempts: Attempts) -> bool:
 
 
 def _marks(evidence: Evidence, message: str) -> frozenset[str]:
-    """Returns the tables that a plain copy of the message asks, if it leaves alone what differs."""
+    """Returns the tables in which the code may keep its "already done" marker: those that a plain duplicate of ``message``
+    reads. The set is empty if that duplicate changes the tables that differ."""
     subjects = evidence.subjects
     copy = evidence.trials.with_copy(evidence.consumer, message)
     copied = attempts_at(evidence.undisturbed.recording, copy.recording, evidence.consumer, message)

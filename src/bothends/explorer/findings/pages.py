@@ -40,7 +40,7 @@ code { font-family: ui-monospace, monospace; font-size: 0.92em; } dt { font-weig
 
 
 def as_page(name: str, reports: Sequence[Report]) -> str:
-    """Returns the whole page."""
+    """Returns a complete HTML page that shows the ``reports`` of the application ``name``."""
     return "\n".join(_page(name, reports)) + "\n"
 
 
@@ -83,7 +83,7 @@ def _advice(heading: str, finding: Finding) -> Iterator[str]:
 
 
 def _prose(text: str) -> str:
-    """Escapes a text, and sets what it has between backticks as code."""
+    """Escapes ``text`` for HTML, and wraps its parts between backticks in ``<code>``."""
     return _CODE.sub(r"<code>\1</code>", escape(text))
 
 
@@ -103,7 +103,8 @@ def _evidence(finding: Finding) -> Iterator[str]:
 
 
 def _timeline(story: Sequence[Line]) -> Iterator[str]:
-    """Draws one lane for each process, with time from top to bottom. The text beside them wraps at any width."""
+    """Yields the HTML of a finding's timeline, with one column for each process and time from top to bottom. The text beside
+    the columns wraps at any width."""
     lanes = {actor: n for n, actor in enumerate(dict.fromkeys(line.actor for line in story if line.actor))}
     yield f'<ol class="story" style="--lanes: {len(lanes)}">'
     for actor, lane in lanes.items():

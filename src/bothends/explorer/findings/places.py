@@ -1,7 +1,8 @@
-"""Counts the places in the code at which a harm occurs, so that one accepted mail does not pass a second one of that name.
+"""Counts the places in the code at which a harm occurs, so that accepting one duplicated mail does not also accept a second one
+with the same name.
 
-A row does not know its statement. So the count is that of the different rows or calls that the runs have harmed, but at most
-that of the places which write there: a loop is one place, however many rows it has.
+A row cannot be traced to its statement. So the count is that of the different rows or calls that the runs have harmed, but at
+most that of the places which write there: a loop is one place, however many rows it has.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ __all__ = ["Places"]
 
 @dataclass(slots=True)
 class _Harmed:
-    """The rows of one table or call that have had one harm, by the message at the fault."""
+    """The rows of one table or outside call that suffered the same harm, grouped by the message that the fault hit."""
 
     consumer: str
     table: str
     rows: dict[str, Counter[Row]] = field(default_factory=dict)
 
     def count_places(self, undisturbed: Recording) -> int:
-        """Messages that pass the same places count once."""
+        """Returns at how many places in the code these rows were written. Messages that pass the same places count once."""
         most: Counter[frozenset[Place]] = Counter()
         for message, rows in self.rows.items():
             places = frozenset(self._find_places(undisturbed, message))
@@ -48,11 +49,14 @@ class _Harmed:
 
 @dataclass(slots=True)
 class Places:
+    """Counts, over all runs, at how many places in the code each harm occurs."""
+
     _harmed: dict[tuple[str, Harm, str], _Harmed] = field(default_factory=dict)
     _counts: dict[tuple[str, Harm], int] = field(default_factory=dict)
 
     def note(self, evidence: Evidence, harm: Harm) -> set[Harm]:
-        """Notes the rows that a run has harmed. Returns the harm once more for each further place that they show."""
+        """Records the rows in which a run shows ``harm``. Returns a copy of the harm for each further place in the code that
+        they reveal."""
         if harm.column or evidence.struck is None:
             return set()
         consumer = evidence.consumer
@@ -60,19 +64,19 @@ class Places:
         message = evidence.struck.message.removeprefix(COPY)
         tables = [self._harmed.setdefault((consumer, harm, table), _Harmed(consumer, table)) for table in harm.tables]
         is_new = False
-        for one in tables:
-            known = one.rows.get(message, Counter())
-            one.rows[message] = known | _rows_with(harm, evidence, one.table)
-            is_new |= one.rows[message] != known
+        for harmed in tables:
+            known = harmed.rows.get(message, Counter())
+            harmed.rows[message] = known | _rows_with(harm, evidence, harmed.table)
+            is_new |= harmed.rows[message] != known
         if not is_new:
             return set()
         before = self._counts.get((consumer, harm), 1)
-        self._counts[consumer, harm] = count = 1 + sum(one.count_places(undisturbed.recording) - 1 for one in tables)
+        self._counts[consumer, harm] = count = 1 + sum(harmed.count_places(undisturbed.recording) - 1 for harmed in tables)
         return {harm._replace(places=places) for places in range(before + 1, count + 1)}
 
 
 def _rows_with(harm: Harm, evidence: Evidence, table: str) -> Counter[Row]:
-    """Returns the rows that have the harm. One that several attempts have added counts once."""
+    """Returns the rows of ``table`` that show ``harm`` in a failing run. A row that several attempts have added counts once."""
     rows: Counter[Row] = Counter()
     for difference in evidence.verdict.differences:
         if difference.table == table:

@@ -22,7 +22,8 @@ __all__ = ["References"]
 
 @dataclass(slots=True)
 class References:
-    """``run`` does one more run. ``passing`` are the consumers with ``gap="pass"``."""
+    """Judges disturbed runs by comparing them with an undisturbed run that has the same message order. ``run`` does one more
+    run. ``passing`` are the consumers with ``gap="pass"``."""
 
     undisturbed: Ending
     masks: Masks
@@ -58,8 +59,11 @@ class References:
         return replace(self._of_order(ending, order, verdict), by_order=True)
 
     def _of_order(self, ending: Ending, order: Sequence[Handling], verdict: Verdict) -> Verdict:
-        """Judges another order. An invariant alone decides if there is one. Otherwise messages of one type may come in any
-        order, even if the first one gets the last piece in stock, unless a late one overwrites the effects of others."""
+        """Judges whether a changed message ``order`` gives an acceptable result.
+
+        An invariant alone decides if there is one. Otherwise messages of one type may come in any order, even if the first one
+        gets the last piece in stock, unless a late one overwrites the effects of others.
+        """
         if self.has_invariant:
             return Verdict(violation=ending.violation)
         first = _order_of(self.undisturbed)
@@ -70,24 +74,32 @@ class References:
             return verdict
         struck = ending.recording.applied[0]
         kind = (struck.consumer, kind_of_message(struck.message))
-        same = [one.message for one in first if one.kind == kind]
+        same = [handling.message for handling in first if handling.kind == kind]
         if struck.message not in same:
             return verdict.left_undone
         return verdict.overwritten_by(*said_by(self.undisturbed.saved_state, same, struck.message))
 
     def _judge(self, order: Sequence[Handling], ending: Ending) -> Verdict:
-        """Compares with the undisturbed run in that order. Of two sweeps, a late task's work has met only the last, so each
-        row may be as after one or as after both."""
+        """Compares ``ending`` with the undisturbed run that has the same message ``order``.
+
+        If the ``--then`` function ran twice, only its second call saw the work of a late task. Each row may then be as it is
+        after one call or after both.
+        """
         verdict = judge(self._in(order, 1), ending, self.masks)
         if verdict.ok or ending.recording.sweeps == 1:
             return verdict
-        others = {one.table: one for one in judge(self._in(order, ending.recording.sweeps), ending, self.masks).differences}
-        return verdict.only(lambda one: one.table in others and self._share_a_fault(one, others[one.table]))
+        others = {
+            difference.table: difference
+            for difference in judge(self._in(order, ending.recording.sweeps), ending, self.masks).differences
+        }
+        return verdict.only(
+            lambda difference: difference.table in others and self._share_a_fault(difference, others[difference.table])
+        )
 
-    def _share_a_fault(self, one: Difference, other: Difference) -> bool:
-        rows = partial(self.masks.mask, one.table)
-        shared = rows(one.surplus) & rows(other.surplus) or rows(one.missing) & rows(other.missing)
-        return bool(shared) or (_lacks_rows(one) and _lacks_rows(other))
+    def _share_a_fault(self, difference: Difference, other: Difference) -> bool:
+        rows = partial(self.masks.mask, difference.table)
+        shared = rows(difference.surplus) & rows(other.surplus) or rows(difference.missing) & rows(other.missing)
+        return bool(shared) or (_lacks_rows(difference) and _lacks_rows(other))
 
     def _in(self, order: Sequence[Handling], sweeps: int) -> Ending:
         if not order and sweeps == 1:
@@ -102,7 +114,8 @@ class References:
         )
 
     def _is_left_undone(self) -> Callable[[Difference], bool]:
-        """Tells work that no run has done from work that a later run has done, with other dates in its rows."""
+        """Returns a test for whether a difference is work that no run of a job has done, as opposed to work that a later run
+        did with other dates in its rows."""
         untouched = self.run(InOrder((), jobs=False)).saved_state
 
         def counts(difference: Difference) -> bool:
@@ -127,12 +140,12 @@ def _order_of(ending: Ending) -> list[Handling]:
 
 
 def _within_types(first: Sequence[Handling], order: Sequence[Handling]) -> list[Handling]:
-    """Returns an order in which types take the turns that they have in ``first``, and messages of one type come as in
-    ``order``. Messages that only ``order`` has come last."""
+    """Merges two message orders: the message types keep their positions in ``first``, and messages of one type are ordered as
+    in ``order``. Messages that only ``order`` has come last."""
     by_kind: dict[tuple[str, str], deque[Handling]] = {}
-    for one in order:
-        by_kind.setdefault(one.kind, deque()).append(one)
-    mixed = [waiting.popleft() for one in first if (waiting := by_kind.get(one.kind))]
-    if [one for one in first if one in mixed] == mixed:
+    for handling in order:
+        by_kind.setdefault(handling.kind, deque()).append(handling)
+    mixed = [waiting.popleft() for handling in first if (waiting := by_kind.get(handling.kind))]
+    if [handling for handling in first if handling in mixed] == mixed:
         return list(first)
-    return mixed + [one for waiting in by_kind.values() for one in waiting]
+    return mixed + [handling for waiting in by_kind.values() for handling in waiting]

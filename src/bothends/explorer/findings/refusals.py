@@ -1,4 +1,4 @@
-"""Tells which runs have met a refusal of the guard. Such a run says nothing about the code, so it gives no finding."""
+"""Detects the runs in which the guard refused an action. Such a run says nothing about the code, so it gives no finding."""
 
 from __future__ import annotations
 
@@ -14,41 +14,43 @@ _ATTEMPTS_MAX = 100
 
 
 class RunRefused(Exception):
-    """The guard has refused an action in this run, so the run cannot be judged."""
+    """Raised if the guard refused an action during a run, such as a network call, so that the run cannot be judged."""
 
 
 class ThreadLasts(Exception):
-    """A thread that serves many calls has been ended, so later runs may wait for it for ever."""
+    """Raised if the check has ended a long-lived thread that serves many calls. Later runs might wait for it for ever."""
 
 
 @dataclass(slots=True)
 class Refusals:
+    """Tracks the actions that the guard refused, and the run in which each first occurred."""
+
     guard: OutsideGuard
     first_runs: dict[Attempt, Ending] = field(default_factory=dict)
-    """The first run in which each of the guard's attempts was made."""
+    """The first run in which the code tried each refused action."""
 
     def _needs_fault(self, attempt: Attempt) -> bool:
         return attempt in self.first_runs and bool(self.first_runs[attempt].recording.plan)
 
     def watch(self, run: Callable[[], Ending]) -> tuple[Ending, bool]:
-        """Does a run, and returns whether it has met a refusal.
+        """Calls ``run``, and returns its result and whether the guard refused an action in it.
 
-        Work that such a run leaves behind is not noted, since the refusal may have kept the code from waiting for it. Raises
-        ThreadLasts.
+        Background work that such a run leaves behind is not recorded, since the refusal may have kept the code from waiting for
+        it. Raises LongLivedThreadEnded.
         """
         guard = self.guard
-        if any(one.action is Action.LASTS and not self._needs_fault(one) for one in guard.attempts):
+        if any(attempt.action is Action.LASTS and not self._needs_fault(attempt) for attempt in guard.attempts):
             raise ThreadLasts
         known, guard.attempts = guard.attempts, {}
         try:
             ending = run()
         finally:
-            made, guard.attempts = guard.attempts, known
-        refused = [one for one in made if one.action is not Action.LEFT]
-        for one in refused or made:
-            if one not in known and len(known) < _ATTEMPTS_MAX:
-                known[one] = None
-                self.first_runs[one] = ending
+            attempts, guard.attempts = guard.attempts, known
+        refused = [attempt for attempt in attempts if attempt.action is not Action.LEFT]
+        for attempt in refused or attempts:
+            if attempt not in known and len(known) < _ATTEMPTS_MAX:
+                known[attempt] = None
+                self.first_runs[attempt] = ending
         if ending.recording.has_lost_thread:
             raise ThreadLasts
         return ending, bool(refused)

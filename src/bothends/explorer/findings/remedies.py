@@ -1,6 +1,6 @@
-"""Chooses the one remedy that fits a cause, the code's framework, and the call at hand.
+"""Chooses the one remedy that fits a cause, the code's framework, and the outside call concerned.
 
-A remedy is one act. Its reasons and its alternatives are in docs/reference/causes.md.
+A remedy is a single change to make. Its reasons and its alternatives are in docs/reference/causes.md.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from bothends.testing.stand_ins import OutsideCall
 __all__ = ["choose_remedy", "remedy_for"]
 
 _CALL = "<call>"
-"""Stands for the name of the call at hand."""
+"""The placeholder in a remedy's text for the name of the outside call concerned."""
 
 _BATCH_KEY = (
     "derive a key from each message: `for order, message in zip(orders, ctx.messages):` "
@@ -157,7 +157,8 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
         Trait.OWN: "let the case return messages with which the code does its work",
     },
 }
-"""The first entry whose traits are all present applies. Without one, the cause's own remedy does."""
+"""Specific remedies by cause. The first entry whose traits are all present applies. Without one, the cause's own remedy
+does."""
 
 
 def choose_remedy(cause: Cause, traits: Trait, call: str = "it") -> str:
@@ -173,7 +174,8 @@ def remedy_for(
     traits: Trait = Trait.ANY,
     call: OutsideCall | None = None,
 ) -> str:
-    """Returns the remedy for the code called ``name``. ``traits`` are those that the caller knows beyond its kind."""
+    """Returns the remedy for ``cause`` in the consumer or function called ``name``. ``traits`` are known features of the code
+    and the run; those of the code's kind and of ``call`` are added."""
     if own is not None and name == own.name:
         if cause is Cause.ACKNOWLEDGED_FIRST and own.late_remedy:
             return own.late_remedy

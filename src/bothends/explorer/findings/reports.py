@@ -129,21 +129,22 @@ def guard_line(report: Report) -> str:
 
 
 def summary(report: Report) -> str:
-    """Returns one line: ``shop: 0 findings (54 boundaries, 98 runs)``."""
-    found = _counted(len(report.findings), "finding")
+    """Returns the one-line summary of a report, such as ``shop: 0 findings (54 boundaries, 98 runs)``."""
+    outcome = _counted(len(report.findings), "finding")
     if report.unchecked:
-        found = f"{found}, and could not check everything" if report.findings else "could not check"
+        outcome = f"{outcome}, and could not check everything" if report.findings else "could not check"
     if report.accepted:
-        found += f", {len(report.accepted)} accepted"
+        outcome += f", {len(report.accepted)} accepted"
     how = f"{report.boundaries} boundaries, {report.runs} runs, depth {report.depth}, seed {report.seed}"
     if report.states is not None:
         how = f"a saga: {_counted(report.states, 'state')}, {_counted(report.runs, 'run')}"
     cut = "" if report.complete else "; the budget was used up before everything was tried"
-    return f"{report.name}: {found} ({how}){cut}"
+    return f"{report.name}: {outcome} ({how}){cut}"
 
 
 def total(name: str, reports: Sequence[Report]) -> str:
-    """Returns the last line of the command. It has no "0 findings" if something could not be checked."""
+    """Returns the last line of ``bothends check``, with the totals of all reports. It does not say "0 findings" if something
+    could not be checked."""
     findings = sum(len(report.findings) for report in reports)
     unchecked = sum(bool(report.unchecked) for report in reports)
     cases = _counted(len(reports), "case")
@@ -157,12 +158,12 @@ def total(name: str, reports: Sequence[Report]) -> str:
 
 
 def reference_of(cause: Cause) -> str:
-    """Returns where the reasons and the other remedies are."""
+    """Returns the section of the manual that explains ``cause`` and its other remedies."""
     return f"bothends' docs/reference/causes.md#{cause.name.lower()}"
 
 
 def baseline_lines(report: Report) -> Iterator[str]:
-    """Yields a line for each accepted entry, and for each stale harm."""
+    """Yields a report's text lines about the baseline: one for each accepted entry, and one for each stale harm."""
     for entry in report.accepted:
         yield f"accepted: {'; '.join(entry.harms)} ({one_line(entry.reason)})"
     for entry in report.stale:

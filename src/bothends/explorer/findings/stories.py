@@ -1,4 +1,4 @@
-"""Tells a failing run as a timeline: the actions of each process, the fault, and its consequences."""
+"""Describes a failing run as a timeline, its *story*: the actions of each process, the fault, and its consequences."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ _BROKER, _CLOCK = "broker", "clock"
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One line of a story."""
+    """One line of a finding's timeline: who acts, what happens, and where in the user's code."""
 
     actor: str
     """``relay``, a consumer, or ``broker``."""
     text: str
     where: Where | None = None
     kind: str = "step"
-    """``step``, ``fault``, ``again`` (after a fault, what was done before), ``outcome``."""
+    """``step``, ``fault``, ``again`` (a step that is repeated after a fault), or ``outcome``."""
 
 
-_STRIKES = {
+_FAULT_TEXTS = {
     Fault.CRASH_BEFORE: "the process dies here, before this is done",
     Fault.CRASH_AFTER: "the process dies here, after this is done",
     Fault.FAILS: "this fails, and did not happen",
@@ -63,9 +63,9 @@ _STRIKES = {
 
 
 def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | None = None) -> list[Line]:
-    """Returns the timeline of a detailed run. Steps that do not concern the messages at the faults are left out. ``marked``
-    is a step that is wrong without a fault, and why."""
-    about = _about(recording, plan)
+    """Returns the timeline of a run that was recorded in detail. Steps that do not concern the messages hit by faults are left
+    out. ``marked`` is a step that is wrong even without a fault, with the remark to show for it."""
+    about = _relevant_messages(recording, plan)
     about |= {
         (b.consumer, b.message)
         for b in recording.boundaries
@@ -83,15 +83,17 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
             lines += _of_occurrence(item, about, sender, is_the_end)
             continue
         attempts.end_if(item.kind in _GETS and not item.beside)
-        told = list(_of_boundary(item, plan, about, attempts.repeats(item)))
-        if told and item.number in folded:
-            told = [Line(_actor(item), text)] if (text := folded[item.number]) else []
+        step_lines = list(_of_boundary(item, plan, about, attempts.repeats(item)))
+        if step_lines and item.number in folded:
+            step_lines = [Line(_actor(item), text)] if (text := folded[item.number]) else []
         if marked is not None and item is marked[0]:
-            told.append(Line(_actor(item), marked[1], item.where, "fault"))
-        if told and lines and told[0].text == lines[-1].text == "writes the inbox row" and item.users:
-            told = told[1:]  # a consumer's first ``inbox.add`` takes two attempts, which are one step for the reader
-        at = last[1] if last is not None and _begins_for(item, last[0]) and len(told) == 1 else len(lines)
-        last, lines[at:at] = (item, len(lines)), told
+            step_lines.append(Line(_actor(item), marked[1], item.where, "fault"))
+        if step_lines and lines and step_lines[0].text == lines[-1].text == "writes the inbox row" and item.users:
+            step_lines = step_lines[
+                1:
+            ]  # a consumer's first ``inbox.add`` takes two attempts, which are one step for the reader
+        at = last[1] if last is not None and _begins_for(item, last[0]) and len(step_lines) == 1 else len(lines)
+        last, lines[at:at] = (item, len(lines)), step_lines
     while lines and lines[-1].actor == _CLOCK:
         lines.pop()
     lines = _without_equal_attempts(lines)
@@ -101,7 +103,8 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
 
 
 def _without_equal_attempts(lines: list[Line]) -> list[Line]:
-    """Of three or more attempts in a row that read alike, keeps the first."""
+    """Shortens a timeline: of three or more consecutive attempts with the same lines, it keeps the first and says how many
+    follow."""
     ends = [n + 1 for n, line in enumerate(lines) if line.kind == "outcome"]
     kept: list[Line] = []
     for attempt, equal in groupby(lines[start:end] for start, end in pairwise([0, *ends, len(lines)])):
@@ -115,7 +118,8 @@ def _without_equal_attempts(lines: list[Line]) -> list[Line]:
 
 
 class _Attempts:
-    """Tells a step that an earlier attempt has made from one that a loop repeats."""
+    """Detects the steps that an earlier attempt has already made, as opposed to those that a loop repeats within one
+    attempt."""
 
     def __init__(self, recording: Recording) -> None:
         self._recording = recording
@@ -138,18 +142,18 @@ def _begins_for(begin: Boundary, statement: Boundary) -> bool:
     return is_pair and begin.where == statement.where and not statement.durable
 
 
-def _about(recording: Recording, plan: Plan) -> set[tuple[str, str]]:
-    """Returns the (consumer, message) pairs of the story: those at a fault, the other party of a meeting, and those with more
-    than one effect."""
+def _relevant_messages(recording: Recording, plan: Plan) -> set[tuple[str, str]]:
+    """Returns the (consumer, message) pairs that a run's timeline shows: those hit by a fault, the other message of a race, and
+    those with more than one outcome."""
     about = {(b.consumer, message) for b in recording.applied if b.message for message in recording.members(b.message)}
-    about |= {(one.consumer, one.message) for one in recording.occurrences if one.kind == "raises"}
+    about |= {(occurrence.consumer, occurrence.message) for occurrence in recording.occurrences if occurrence.kind == "raises"}
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.beside}
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.message == AFTERWARDS and recording.applied}
     if isinstance(plan, Meeting):
         about.add(plan.other)
     if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY, Fault.FIRES_FIRST):  # and the later ones
         about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number :] if b.kind in _GETS}
-    if not about and not any(one.kind == "outcome" for one in recording.occurrences):
+    if not about and not any(occurrence.kind == "outcome" for occurrence in recording.occurrences):
         return {(b.consumer, b.message) for b in recording.boundaries if b.users}
     seen: set[tuple[str, str]] = set()
     for occurrence in recording.occurrences:
@@ -167,17 +171,17 @@ def _of_boundary(boundary: Boundary, plan: Plan, about: set[tuple[str, str]], re
     actor = _actor(boundary)
     text = _text(boundary)
     is_struck = fault is not None and (fault is not Fault.MEETS or text != "keeps its books")
-    if text is not None and (is_struck or _is_told(boundary, about)):
+    if text is not None and (is_struck or _is_shown(boundary, about)):
         yield Line(actor, text, boundary.where, "again" if repeated else "step")
     if fault is not None:
-        yield Line(actor, _STRIKES[fault], boundary.where, "fault")
+        yield Line(actor, _FAULT_TEXTS[fault], boundary.where, "fault")
 
 
 def _actor(item: Boundary | Occurrence) -> str:
     return (item.consumer or item.process) + (" (2nd)" if item.beside else "")
 
 
-def _is_told(boundary: Boundary, about: set[tuple[str, str]]) -> bool:
+def _is_shown(boundary: Boundary, about: set[tuple[str, str]]) -> bool:
     if boundary.kind is Kind.DUE:
         return any(consumer == boundary.consumer for consumer, _ in about)
     if boundary.kind is Kind.PUBLISH and not boundary.users:
@@ -190,10 +194,10 @@ def _is_told(boundary: Boundary, about: set[tuple[str, str]]) -> bool:
         return False
     if boundary.users:
         return _text(boundary) not in ("keeps its books", "registers the consumer", "asks the inbox")
-    return said(boundary.text, users=False) in _TOLD
+    return said(boundary.text, users=False) in _SHOWN_STATEMENTS
 
 
-_TOLD = frozenset(
+_SHOWN_STATEMENTS = frozenset(
     {
         "writes the inbox row",
         "parks the message",
@@ -242,14 +246,15 @@ def _of_occurrence(occurrence: Occurrence, about: set[tuple[str, str]], sender: 
 
 
 def line_at(recording: Recording, struck: Boundary | None, consumer: str) -> Where | None:
-    """Returns the user's line at the fault's boundary, else the consumer's last line before it, else the first after it."""
+    """Returns the user's source line at the boundary ``struck`` by the fault, else the consumer's last line before it, else the
+    first after it."""
     if struck is not None and struck.where is not None:
         return struck.where
-    own = [b for b in recording.boundaries if b.where is not None and b.consumer == consumer]
+    steps = [b for b in recording.boundaries if b.where is not None and b.consumer == consumer]
     if struck is not None:
-        own = [b for b in own if b.message == struck.message] or own
-    before = [b for b in own if struck is None or b.number <= struck.number]
-    chosen = before[-1:] or own[:1]
+        steps = [b for b in steps if b.message == struck.message] or steps
+    before = [b for b in steps if struck is None or b.number <= struck.number]
+    chosen = before[-1:] or steps[:1]
     return chosen[0].where if chosen else None
 
 
@@ -257,8 +262,8 @@ def line_at(recording: Recording, struck: Boundary | None, consumer: str) -> Whe
 
 
 def describe(difference: Difference, other: str = "") -> list[str]:
-    """Describes a difference in lines: ``stock: units is 6 instead of 8``. If either run may be the right one, ``other`` names
-    the one that is compared with."""
+    """Describes a table difference in lines such as ``stock: units is 6 instead of 8``. If either run may be the right one,
+    ``other`` names the run that is compared with."""
     changes = "{} is {} here, and {} " + other if other else "{} is {} instead of {}"
     lacks, has = (f"only {other}", "only here") if other else ("missing", "one too many")
     missing = difference.missing
@@ -300,7 +305,8 @@ def _row(columns: Sequence[str], row: Row) -> str:
 
 
 def relative(where: Where) -> str:
-    """Returns ``shop.py:34`` relative to the working directory, if it is below it."""
+    """Formats a source location as ``shop.py:34``. The path is relative to the working directory, or just the file name if it
+    is not below that."""
     path = Path(where.file)
     try:
         path = path.relative_to(Path.cwd())

@@ -22,11 +22,13 @@ _SQLALCHEMY = ("sqlalchemy", "sqlmodel", "flask_sqlalchemy")
 
 
 class Trait(enum.Flag):
+    """Features of the checked code and of a failing run, such as its framework, that decide which remedy is suggested."""
+
     ANY = 0
     OWN = enum.auto()
     """The code is no handler, so it has no ``ctx``."""
     PLAIN = enum.auto()
-    """Nor does it have a Service."""
+    """The code is checked without a Service."""
     BATCH = enum.auto()
     ONCE = enum.auto()
     """The handler uses ``ctx.once``."""
@@ -37,15 +39,15 @@ class Trait(enum.Flag):
     MAIL = enum.auto()
     QUEUE = enum.auto()
     DOUBLED_ROW = enum.auto()
-    """All that is wrong is a row which is there twice."""
+    """The only difference is a duplicated row."""
     STATUS = enum.auto()
-    """The error was the status of an answer, for which most clients raise nothing."""
+    """The injected error was an HTTP status, for which most clients raise nothing."""
     THREAD = enum.auto()
     """An error has ended a thread or a job of a pool."""
 
 
 def traits_of_simulation(simulation: Simulation) -> Trait:
-    """Returns the code's database, and its way to that database."""
+    """Returns the traits that say whether the checked code uses SQLite, and Django or SQLAlchemy."""
     traits = Trait.ANY if is_postgresql(simulation.url or "sqlite://") else Trait.SQLITE
     if simulation.framework is not None and has_django():
         return traits | Trait.DJANGO
@@ -56,8 +58,8 @@ def traits_of_simulation(simulation: Simulation) -> Trait:
 
 
 def _use_sqlalchemy(modules: Iterable[ModuleType]) -> bool:
-    kinds = (type(value) for module in modules for value in vars(module).values())
-    return any(str(kind.__module__).partition(".")[0] in _SQLALCHEMY for kind in kinds)
+    classes = (type(value) for module in modules for value in vars(module).values())
+    return any(str(cls.__module__).partition(".")[0] in _SQLALCHEMY for cls in classes)
 
 
 def call_at_hand(evidence: Evidence) -> OutsideCall | None:
@@ -78,7 +80,9 @@ def traits_of_call(call: OutsideCall | None) -> Trait:
 
 
 def traits_of_threads(recording: Recording) -> Trait:
-    has_failed = any(one.kind == "tells" and one.text.startswith(THREAD_ENDS) for one in recording.occurrences)
+    has_failed = any(
+        occurrence.kind == "tells" and occurrence.text.startswith(THREAD_ENDS) for occurrence in recording.occurrences
+    )
     return Trait.THREAD if has_failed else Trait.ANY
 
 

@@ -16,12 +16,12 @@ __all__ = ["Trials"]
 
 _GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
 _UNSET = re.compile(r"\b(Attribute|Name|Type|Key|Runtime)Error\b")
-"""What code raises if it misses something that was set when its process started."""
+"""Matches the errors that code raises if it misses something that was set when its process started."""
 
 
 @dataclass(slots=True)
 class Trials:
-    """``run`` does one more run."""
+    """Does and caches further runs that test a suspected cause of a failure. ``run`` does one more run."""
 
     undisturbed: Ending
     masks: Masks
@@ -30,7 +30,8 @@ class Trials:
     _forgetting: dict[tuple[tuple[int, Fault], ...], Ending] = field(default_factory=dict)
 
     def with_copy(self, consumer: str, message: str) -> Ending:
-        """Returns the run in which a copy follows that message at once, or else the consumer's first message."""
+        """Returns the run in which ``consumer`` gets a duplicate right after ``message``, or after its first message if it
+        never gets that one."""
         gets = [b for b in self.undisturbed.recording.boundaries if b.kind in _GETS and b.consumer == consumer]
         if not gets:
             return self.undisturbed
@@ -41,14 +42,18 @@ class Trials:
 
     def differing(self, reference: Ending, ending: Ending) -> Set[str]:
         differences = self.masks.differences(reference.saved_state, ending.saved_state, ending.recording.plan)
-        return {subject_named(one.table) for one in differences}
+        return {subject_named(difference.table) for difference in differences}
 
     def depends_on_memory(self, ending: Ending, subjects: Set[str]) -> bool:
-        """Returns whether one of ``subjects`` (or anything, if there are none) ends otherwise when each attempt after the first
-        fault begins with nothing in memory. Code that cannot work that way shows nothing."""
+        """Returns whether the result of the run ``ending`` depends on process memory.
+
+        The run is repeated with memory cleared before each attempt after the first fault, and ``subjects`` (tables and calls;
+        all if empty) are compared. Returns False if the code cannot work that way.
+        """
         plan = ending.recording.plan
         other = self._forgetting.get(tuple(plan.items())) or self.run(Forgetting(plan))
-        if Fault.DUPLICATE in plan.values():  # many failing runs ask for that one
+        # Many failing runs need the run with a plain duplicate, so it is cached.
+        if Fault.DUPLICATE in plan.values():
             self._forgetting[tuple(plan.items())] = other
         if other.runaway or any(_UNSET.search(dead.error) for dead in other.recording.given_up.values()):
             return False

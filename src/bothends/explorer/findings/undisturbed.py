@@ -49,18 +49,19 @@ _EARLY = {
 
 
 def refused(refusals: Refusals, own: OwnCode | None) -> list[Finding]:
-    """Reports actions that would have left the process, or work that outlived its handler."""
-    found = []
-    for one in refusals.guard.attempts:
-        needs_a_case = own is not None and own.is_plain and re.search(r"ctx\.|answering\(|database=|emit", one.advice)
-        advice = _PLAIN[one.action] if needs_a_case else one.advice
-        run = refusals.first_runs.get(one) if one.action is not Action.LEFT else None
+    """Returns a finding for each action that the guard refused because it would have left the process, and for work that
+    outlived its handler."""
+    findings = []
+    for attempt in refusals.guard.attempts:
+        needs_a_case = own is not None and own.is_plain and re.search(r"ctx\.|answering\(|database=|emit", attempt.advice)
+        advice = _PLAIN[attempt.action] if needs_a_case else attempt.advice
+        run = refusals.first_runs.get(attempt) if attempt.action is not Action.LEFT else None
         faults = () if run is None else tuple((run.recording.plan[b.number], b) for b in run.recording.applied)
         before = _story_until_fault(run.recording) if run is not None and faults else []
-        story = (*before, Line(one.consumer, one.text.removesuffix(","), one.where))
+        story = (*before, Line(attempt.consumer, attempt.text.removesuffix(","), attempt.where))
         ended = (_ONLY_AFTER_A_FAULT,) if run is not None and faults and not run.recording.has_lost_thread else ()
-        found.append(Finding(_REFUSED[one.action], one.consumer, faults, one.where, story, ended, advice=advice))
-    return found
+        findings.append(Finding(_REFUSED[attempt.action], attempt.consumer, faults, attempt.where, story, ended, advice=advice))
+    return findings
 
 
 def _story_until_fault(recording: Recording) -> list[Line]:
@@ -69,22 +70,25 @@ def _story_until_fault(recording: Recording) -> list[Line]:
 
 
 def failures(undisturbed: Ending, own: OwnCode | None) -> list[Finding]:
-    """Reports why the undisturbed run cannot serve for comparison."""
+    """Returns findings that say why the undisturbed run cannot serve as a reference, such as a dead letter or a broken
+    invariant. The list is empty if it can."""
     recording = undisturbed.recording
     story = tuple(story_of(recording, {}))
-    found: dict[tuple[Cause, str], Finding] = {}
+    findings: dict[tuple[Cause, str], Finding] = {}
     for (consumer, message), dead in recording.given_up.items():
         if not dead.refused:
             cause = Cause.ENDED_TRANSACTION if dead.reason == "transaction_ended" else Cause.FAILS
             lines = tuple(line for line in story if line.actor == consumer)
-            said = f"{message} is a dead letter of {consumer} ({dead.reason}): {dead.error}"
+            summary = f"{message} is a dead letter of {consumer} ({dead.reason}): {dead.error}"
             where = dead.where or line_at(recording, None, consumer)
-            found.setdefault((cause, consumer), Finding(cause, consumer, (), where, lines, (said,)))
-    if found:
-        return list(found.values())
+            findings.setdefault((cause, consumer), Finding(cause, consumer, (), where, lines, (summary,)))
+    if findings:
+        return list(findings.values())
     if own is not None and (finding := without_faults(own, undisturbed)) is not None:
         return [_with_remedy_for_last_call(finding, own, recording)]
-    errors = [one.text for one in recording.occurrences if one.kind == "outcome" and ": " in one.text][-1:]
+    errors = [
+        occurrence.text for occurrence in recording.occurrences if occurrence.kind == "outcome" and ": " in occurrence.text
+    ][-1:]
     if undisturbed.runaway is not None:
         advice = _END_THE_CHAIN if undisturbed.runaway == ENDLESS_DELAYS else ""
         return [Finding(Cause.NO_END, "", (), None, story, (undisturbed.runaway, *errors), advice=advice)]
@@ -92,31 +96,35 @@ def failures(undisturbed: Ending, own: OwnCode | None) -> list[Finding]:
         return [
             Finding(Cause.INVARIANT, "", (), violation.where, story, (f"the invariant does not hold: {violation}", *errors))
         ]
-    if own is None and not any(one.kind == "ran" for one in recording.occurrences) and not recording.given_up:
+    if own is None and not any(occurrence.kind == "ran" for occurrence in recording.occurrences) and not recording.given_up:
         return [Finding(Cause.NOTHING_RAN, "", (), None, story, ("no message was handled",))]
     return []
 
 
-def _with_remedy_for_last_call(finding: Finding, own: OwnCode, recording: Recording) -> Finding:
-    """Code that fails or waits right after a call has probably missed something in the stand-in's answer."""
+def _with_remedy_for_last_call(finding: Finding, user_code: OwnCode, recording: Recording) -> Finding:
+    """If the code fails or hangs right after an outside call, returns ``finding`` with a remedy for that call. The code has
+    probably missed something in the stand-in's answer."""
     last = next((b.call for b in reversed(recording.boundaries) if b.users and b.kind in (Kind.SQL, Kind.CALL)), None)
     if last is None or finding.cause not in (Cause.FAILS, Cause.NO_END):
         return finding
-    return replace(finding, advice=remedy_for(finding.cause, own.name, own, {}, call=last))
+    return replace(finding, advice=remedy_for(finding.cause, user_code.name, user_code, {}, call=last))
 
 
 def wrong_calls(recording: Recording, cleared: Set[str]) -> Iterator[tuple[Finding, Harm]]:
-    """Reports calls that share a key or come too early. ``cleared`` are tasks that were run early, without harm."""
+    """Yields a finding and a harm for each outside call that reuses an idempotency key or comes before its commit. ``cleared``
+    are tasks that were run early without harm."""
     for first, second in same_keys(recording):
         assert second.call is not None
-        said = f"{second.text} has the key {second.call.key!r}, as {first.text} had"
-        finding = _about(Cause.KEY_REUSED, recording, second, "this key was used before", said)
+        summary = f"{second.text} has the key {second.call.key!r}, as {first.text} had"
+        finding = _finding_for_call(Cause.KEY_REUSED, recording, second, "this key was used before", summary)
         yield finding, Harm((f"call {second.call.name}",), "", How.LOST, By.REUSED_KEY)
     for b in too_early(recording):
         if b.call is not None and b.call.role is not None and b.call.name not in cleared:
-            finding = _about(Cause.BEFORE_COMMIT, recording, b, "this takes effect now, before the commit", _EARLY[b.call.role])
+            finding = _finding_for_call(
+                Cause.BEFORE_COMMIT, recording, b, "this takes effect now, before the commit", _EARLY[b.call.role]
+            )
             yield finding, Harm((f"call {b.call.name}",), "", How.EARLY)
 
 
-def _about(cause: Cause, recording: Recording, call: Boundary, remark: str, said: str) -> Finding:
-    return Finding(cause, call.consumer, (), call.where, tuple(story_of(recording, {}, marked=(call, remark))), (said,))
+def _finding_for_call(cause: Cause, recording: Recording, call: Boundary, remark: str, summary: str) -> Finding:
+    return Finding(cause, call.consumer, (), call.where, tuple(story_of(recording, {}, marked=(call, remark))), (summary,))

@@ -33,14 +33,15 @@ class Verdict:
 
     @property
     def left_undone(self) -> Verdict:
-        """Returns the differences that another order of messages does not explain."""
+        """Returns a verdict with only the differences that another order of messages cannot explain: dead letters and waiting
+        keys."""
         return Verdict(tuple(d for d in self.differences if d.table in (DEAD, WAITING)), self.violation, self.runaway)
 
     def overwritten_by(self, late: Set[str], others: Set[str]) -> Verdict:
-        """Returns the differences of ``left_undone``, and those in which the last message has overwritten the effect of
-        another.
+        """Returns a verdict with only the differences of ``left_undone``, and those in which a late message has overwritten the
+        effect of another.
 
-        ``late`` and ``others`` are the texts in the last message and in the others.
+        ``late`` and ``others`` are the string values in the late message and in the other messages.
         """
         undone = self.left_undone
         written = tuple(d for d in self.differences if d not in undone.differences and _is_overwritten(d, late, others))
@@ -51,7 +52,8 @@ class Verdict:
 
 
 def _is_overwritten(difference: Difference, late: Set[str], others: Set[str]) -> bool:
-    """Returns whether a column has only the late message's text, where it had another message's."""
+    """Returns whether a column has a value that only the ``late`` message contains, where the reference run has a value of the
+    ``others``."""
     if difference.table.startswith(("event ", "call ")) or len(difference.missing) != len(difference.surplus):
         return False
     for before, after in zip(zip(*difference.missing, strict=False), zip(*difference.surplus, strict=False), strict=False):
@@ -63,7 +65,7 @@ def _is_overwritten(difference: Difference, late: Set[str], others: Set[str]) ->
 
 
 def judge(reference: Ending, ending: Ending, masks: Masks) -> Verdict:
-    """Compares a run's ending with that of a run without faults.
+    """Compares the result of a run with that of the ``reference`` run without faults.
 
     A message that waits for an operator by its consumer's policy is not lost, but must not take effect twice.
     """
@@ -76,7 +78,8 @@ def judge(reference: Ending, ending: Ending, masks: Masks) -> Verdict:
 
 
 def wrongly_accepted(reference: Ending, ending: Ending) -> tuple[Difference, ...]:
-    """Returns the calls that only succeed beside another one, as when two buyers are both told that the seat is theirs."""
+    """Returns a difference for each call that succeeds in a race but not in the ``reference`` run, as when two buyers are both
+    told that the seat is theirs."""
     names = sorted(ending.recording.accepted - reference.recording.accepted)
     return tuple(Difference(name, ("its result",), (("a refusal",),), (("success",),)) for name in names)
 

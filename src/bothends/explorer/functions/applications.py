@@ -21,13 +21,13 @@ _PARTS_MAX = 200_000
 """Largest number of objects that are looked at behind one application."""
 _CANDIDATES_MAX = 20
 _ENDS = (ModuleType, type, FrameType, logging.Logger)
-"""Objects that lead to the whole process."""
+"""The types at which the search through an application's objects stops, since they lead to the whole process."""
 
 
 def protocol_of(value: object) -> Literal["wsgi", "asgi"] | None:
-    """Returns how ``value`` takes requests, or None if it is no application."""
-    kind = type(value)
-    function = value if kind in (FunctionType, MethodType) else inspect.getattr_static(kind, "__call__", None)
+    """Returns whether ``value`` is a WSGI or an ASGI application, judged by its parameter names, or None if it is neither."""
+    cls = type(value)
+    function = value if cls in (FunctionType, MethodType) else inspect.getattr_static(cls, "__call__", None)
     if inspect.ismemberdescriptor(function):  # each instance chooses its own
         function = getattr(value, "__call__", None)  # noqa: B004
     if not inspect.isfunction(function) and not inspect.ismethod(function):
@@ -42,14 +42,14 @@ def protocol_of(value: object) -> Literal["wsgi", "asgi"] | None:
 
 def parts_of(application: object) -> dict[int, Any]:
     """Returns the objects that an application holds, such as inner applications and views, by id and the nearest first."""
-    found = {id(application): application}
+    parts = {id(application): application}
     waiting = deque([application])
-    while waiting and len(found) < _PARTS_MAX:
+    while waiting and len(parts) < _PARTS_MAX:
         for part in _held_by(waiting.popleft()):
-            if id(part) not in found and gc.is_tracked(part):
-                found[id(part)] = part
+            if id(part) not in parts and gc.is_tracked(part):
+                parts[id(part)] = part
                 waiting.append(part)
-    return found
+    return parts
 
 
 def _held_by(value: Any) -> Iterable[object]:
@@ -63,18 +63,24 @@ def application_of(views: Sequence[object]) -> Any:
     """Returns an application that has one of ``views``, with its middleware, or None."""
     starlette = getattr(sys.modules.get("starlette.applications"), "Starlette", None)
     if starlette is not None:  # a mounted application takes paths without its prefix
-        applications = (one for one in gc.get_objects() if issubclass(type(one), starlette))
-        if (found := next((one for one in applications if any(_has_route(one, view) for view in views)), None)) is not None:
-            return found
-    modules = [vars(one) for one in list(sys.modules.values()) if type(one) is ModuleType]
+        applications = (instance for instance in gc.get_objects() if issubclass(type(instance), starlette))
+        if (
+            application := next(
+                (candidate for candidate in applications if any(_has_route(candidate, view) for view in views)), None
+            )
+        ) is not None:
+            return application
+    modules = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
     variables = [value for names in modules if is_users(names.get("__file__") or "<") for value in names.values()]
-    if (found := _outermost(filter(protocol_of, variables), views)) is not None:
-        return found
+    if (application := _outermost(filter(protocol_of, variables), views)) is not None:
+        return application
     if has_django():
         return django_application
-    objects = [one for one in gc.get_objects() if callable(one) and type(one) not in (FunctionType, MethodType)]
-    kinds = {kind for kind, one in {type(one): one for one in objects}.items() if protocol_of(one)}
-    return _outermost((one for one in reversed(objects) if type(one) in kinds), views)
+    objects = [
+        instance for instance in gc.get_objects() if callable(instance) and type(instance) not in (FunctionType, MethodType)
+    ]
+    classes = {cls for cls, instance in {type(instance): instance for instance in objects}.items() if protocol_of(instance)}
+    return _outermost((instance for instance in reversed(objects) if type(instance) in classes), views)
 
 
 def is_view(code: object) -> bool:
@@ -88,6 +94,10 @@ def _has_route(router: Any, view: object) -> bool:
 
 
 def _outermost(applications: Iterable[object], views: Sequence[object]) -> object:
-    candidates = list({id(one): one for one in applications}.values())[:_CANDIDATES_MAX]
-    sizes = [(len(parts), one) for one in candidates if not (parts := parts_of(one)).keys().isdisjoint(map(id, views))]
+    candidates = list({id(application): application for application in applications}.values())[:_CANDIDATES_MAX]
+    sizes = [
+        (len(parts), application)
+        for application in candidates
+        if not (parts := parts_of(application)).keys().isdisjoint(map(id, views))
+    ]
     return max(sizes, key=lambda pair: pair[0], default=(0, None))[1]

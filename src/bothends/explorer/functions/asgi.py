@@ -22,9 +22,10 @@ class AsgiCaller(WebCaller):
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
         super().__init__(code, samples, app)
         self._state: dict[str, Any] | None = None
-        """What the lifespan has given to this process."""
+        """The state that the application's lifespan has set up for the current simulated process."""
         self._lifespans: list[AsyncIterator[dict[str, Any]]] = []
-        """Kept, since collecting one would run its end in the middle of a later run."""
+        """The lifespans that were started. They are kept, since garbage-collecting one would run its shutdown in the middle of
+        a later run."""
         self.late_remedy = (
             "do the work and commit before `return`: a background task, and a dependency's code after `yield`, run later"
         )
@@ -73,7 +74,8 @@ class AsgiCaller(WebCaller):
                     self.reached[scope["endpoint"]] = None
 
     async def _started(self) -> dict[str, Any]:
-        """Starts the lifespan once per process. Tasks that it starts, such as pollers, do not run."""
+        """Starts the application's lifespan once per simulated process, and returns its state. Tasks that it starts, such as
+        pollers, are cancelled."""
         if self._state is None:
             before = asyncio.all_tasks()
             self._lifespans.append(_lifespan(self.app))
@@ -87,10 +89,10 @@ class AsgiCaller(WebCaller):
 
 
 async def _lifespan(app: Callable[..., Coroutine[Any, Any, None]]) -> AsyncIterator[dict[str, Any]]:
-    """Yields the state after the start. The application then waits for its end outside of any task, since a task would
-    outlive its call. The event loop closes this generator at last."""
+    """Runs the startup of an ASGI lifespan, and yields its state. The application then waits for shutdown outside of any task,
+    since a task would outlive its call. The event loop closes this generator in the end."""
     state: dict[str, Any] = {}
-    said: list[dict[str, Any]] = []
+    sent: list[dict[str, Any]] = []
     has_asked = False
 
     async def receive() -> dict[str, Any]:
@@ -101,16 +103,17 @@ async def _lifespan(app: Callable[..., Coroutine[Any, Any, None]]) -> AsyncItera
         return {"type": "lifespan.startup"}
 
     async def send(part: dict[str, Any]) -> None:
-        said.append(part)
+        sent.append(part)
 
     steps = app({"type": "lifespan", "asgi": dict(_VERSION), "state": state}, receive, send)
     try:
         try:
             await _until_parked(steps)
         except Exception:
-            if has_asked:  # else it has no lifespan, and says so by an error
+            # An application without a lifespan raises before it asks for a message. That is no failure.
+            if has_asked:
                 raise
-        if failed := [part for part in said if part["type"] == "lifespan.startup.failed"]:
+        if failed := [part for part in sent if part["type"] == "lifespan.startup.failed"]:
             raise RuntimeError(f"the application does not start: {failed[0].get('message', '')}")
         yield state
     finally:
@@ -124,7 +127,7 @@ def _park() -> Generator[object, None, None]:
 
 @types.coroutine
 def _until_parked(steps: Coroutine[Any, Any, None]) -> Generator[object, None, None]:
-    """Awaits ``steps`` until it ends, or awaits ``_park``."""
+    """Drives the coroutine ``steps`` until it ends, or until it awaits ``_park``, where it is left suspended."""
     try:
         awaited = steps.send(None)
         while awaited is not _PARKED:

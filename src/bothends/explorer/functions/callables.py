@@ -1,4 +1,4 @@
-"""Turns what can be named into a plain function: a method, a command, or a task of a queue."""
+"""Turns a check's target into a plain function, if it is a method, a command, or a task of a queue."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ _CLASS = "__bothends_class__"
 
 
 def is_from(value: object, *packages: str) -> bool:
-    """Returns whether the class of ``value`` is, or derives from, one of such a package."""
-    return any(kind.__module__.startswith(packages) for kind in value.__class__.__mro__)
+    """Returns whether the class of ``value``, or one of its base classes, is defined in one of ``packages``."""
+    return any(cls.__module__.startswith(packages) for cls in value.__class__.__mro__)
 
 
 def is_users_function(value: object) -> bool:
@@ -42,7 +42,8 @@ def is_users_function(value: object) -> bool:
 
 
 def plain_function(code: Any) -> Any:
-    """Returns a function that does the work of ``code`` here and now."""
+    """Returns a function that does the work of ``code`` directly: it runs a command, or the body of a task without queueing it.
+    Other code is returned unchanged."""
     if is_command(code):
         return command_of(code, ())
     return body_of(code) if is_task(code) else code
@@ -52,14 +53,15 @@ def plain_function(code: Any) -> Any:
 
 
 def method_of(owner: type[Any], name: str) -> Any:
-    """Returns ``owner.name``. An instance method gets a new instance in each call, unless its first argument is one."""
-    found = getattr(owner, name)
+    """Returns a callable for the method ``owner.name``. For an instance method, each call creates a new instance, unless its
+    first argument is one."""
+    method = getattr(owner, name)
     if name == "handle" and is_command(owner):
         return owner
-    if not inspect.isfunction(found) or isinstance(inspect.getattr_static(owner, name, None), staticmethod):
-        return found
+    if not inspect.isfunction(method) or isinstance(inspect.getattr_static(owner, name, None), staticmethod):
+        return method
 
-    @functools.wraps(found)
+    @functools.wraps(method)
     def call(*positional: Any, **named: Any) -> Any:
         if positional and isinstance(positional[0], owner):
             return getattr(positional[0], name)(*positional[1:], **named)
@@ -76,12 +78,12 @@ def method_of(owner: type[Any], name: str) -> Any:
 
 
 def is_model(kind: type[Any]) -> bool:
-    """Returns whether instances of ``kind`` are rows of Django or SQLAlchemy."""
+    """Returns whether the class ``kind`` is an ORM model of Django or SQLAlchemy."""
     return hasattr(kind, "_default_manager") or hasattr(kind, "_sa_class_manager")
 
 
 def class_of(code: object) -> type[Any] | None:
-    """Returns the class of a result of ``method_of``."""
+    """Returns the class whose method ``code`` calls, if ``method_of`` made that function, else None."""
     return vars(code).get(_CLASS) if inspect.isfunction(code) else None
 
 
@@ -91,24 +93,25 @@ def class_of(code: object) -> type[Any] | None:
 def is_command(code: object) -> bool:
     """Returns whether ``code`` takes a command line: a management command of Django, or a command of click."""
     if isinstance(code, type):
-        return any(kind.__module__ == "django.core.management.base" for kind in code.__mro__)
+        return any(cls.__module__ == "django.core.management.base" for cls in code.__mro__)
     return hasattr(type(code), "make_context") and hasattr(type(code), "invoke")
 
 
 def command_of(command: Any, words: Sequence[object]) -> Callable[..., None]:
-    """Returns a function that runs ``command`` with the words of a command line. It wraps the code to which ``words`` lead."""
+    """Returns a function that runs a Django or click ``command`` with its arguments as the command line. The function's
+    metadata is that of the subcommand that ``words`` select."""
 
-    def run(*given: Any, **options: Any) -> None:
+    def run(*arguments: Any, **options: Any) -> None:
         try:
             with redirect_stderr(io.StringIO()):
-                _run_command(command, given, options)
+                _run_command(command, arguments, options)
         except BaseException as error:
             status = error.code if isinstance(error, SystemExit) else getattr(error, "exit_code", 1)
             if status:
                 raise
 
     if isinstance(command, type):
-        functools.update_wrapper(run, vars(next(kind for kind in command.__mro__ if "handle" in vars(kind)))["handle"])
+        functools.update_wrapper(run, vars(next(cls for cls in command.__mro__ if "handle" in vars(cls)))["handle"])
         run.__name__ = command.__module__.rpartition(".")[2]
         run.__module__ = command.__module__
         return run
@@ -149,9 +152,9 @@ def body_of(task: Any) -> Any:
     held = functions_in(task)
     if not held:
         return _objects_in(task)[0]
-    declared = [one for one in held if inspect.unwrap(one).__globals__.get(one.__name__) is task] or held
-    if len({inspect.unwrap(one) for one in declared}) > 1:
-        names = ", ".join(one.__name__ for one in declared)
+    declared = [function for function in held if inspect.unwrap(function).__globals__.get(function.__name__) is task] or held
+    if len({inspect.unwrap(function) for function in declared}) > 1:
+        names = ", ".join(function.__name__ for function in declared)
         raise ConfigError(f"this task holds several functions ({names}); name a function that calls its body")
     written = inspect.unwrap(declared[0])
     needs_a_worker = inspect.iscoroutinefunction(written) and not inspect.iscoroutinefunction(declared[0])
@@ -164,19 +167,19 @@ def _is_users_object(value: object) -> bool:
 
 def _objects_in(task: object) -> list[object]:
     """Returns the user's callable objects among the attributes of a task."""
-    return [one for one in getattr(task, "__dict__", {}).values() if _is_users_object(one)]
+    return [value for value in getattr(task, "__dict__", {}).values() if _is_users_object(value)]
 
 
 def functions_in(wrapper: object) -> list[FunctionType]:
-    """Returns the functions among the attributes of a library's object that are not that library's own."""
-    kind = type(wrapper)
-    library = kind.__module__.partition(".")[0]
-    slots = [name for base in kind.__mro__ for name, part in vars(base).items() if inspect.ismemberdescriptor(part)]
+    """Returns the functions that a library's ``wrapper`` object holds as attributes, except for that library's own."""
+    cls = type(wrapper)
+    library = cls.__module__.partition(".")[0]
+    slots = [name for base in cls.__mro__ for name, part in vars(base).items() if inspect.ismemberdescriptor(part)]
     values = [*getattr(wrapper, "__dict__", {}).values(), *(getattr(wrapper, name, None) for name in slots)]
     return [
-        one
-        for one in values
-        if inspect.isfunction(one)
-        and inspect.isfunction(written := inspect.unwrap(one))
+        value
+        for value in values
+        if inspect.isfunction(value)
+        and inspect.isfunction(written := inspect.unwrap(value))
         and (is_users_function(written) or str(written.__module__).partition(".")[0] != library)
     ]

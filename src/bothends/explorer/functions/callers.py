@@ -27,18 +27,22 @@ def is_code(value: object) -> bool:
 
 
 def caller_of(code: Any, calls: Sequence[object]) -> Caller:
-    """Returns a ``Caller`` as it is. Raises ConfigError if the calls do not fit the code."""
+    """Chooses the caller that invokes ``code`` with the sample ``calls`` as its framework would. A ``FunctionCaller`` is
+    returned unchanged. Raises ConfigError if the calls do not fit the code."""
     if isinstance(code, Caller):
         return code
     if isinstance(calls, str):
         raise ConfigError(f"the calls are a list; write [{calls!r}]")
-    samples: list[object] = [sample_of(one) for one in calls or [()]]
-    if isinstance(code, partial) and all(isinstance(one, Arguments) for one in samples):  # its arguments may be connections
+    samples: list[object] = [sample_of(call) for call in calls or [()]]
+    if isinstance(code, partial) and all(
+        isinstance(sample, Arguments) for sample in samples
+    ):  # its arguments may be connections
         calls = [
-            Arguments((*code.args, *one.positional), {**code.keywords, **one.named}) for one in cast("list[Arguments]", samples)
+            Arguments((*code.args, *sample.positional), {**code.keywords, **sample.named})
+            for sample in cast("list[Arguments]", samples)
         ]
         return caller_of(code.func, calls)
-    if any(isinstance(one, Request) for one in samples) or (protocol_of(code) and not inspect.isroutine(code)):
+    if any(isinstance(sample, Request) for sample in samples) or (protocol_of(code) and not inspect.isroutine(code)):
         return _web_caller(code, samples)
     if is_from(code, "celery.app.task"):
         return CeleryTask(code, samples)
@@ -57,13 +61,13 @@ def caller_of(code: Any, calls: Sequence[object]) -> Caller:
 
 
 def _declared_name(task: object) -> str:
-    """Returns the name under which a task stands in its module, since a queue may rename the function."""
+    """Returns the name of the global variable that holds ``task`` in its module, since a queue may rename the function."""
     names = getattr(inspect.unwrap(body_of(task)), "__globals__", {})
     return next((name for name, value in names.items() if value is task), "")
 
 
 def _web_caller(code: Any, samples: list[object]) -> Caller:
-    if not all(isinstance(one, Request) for one in samples):
+    if not all(isinstance(sample, Request) for sample in samples):
         raise ConfigError("each call of a view or a route is a request, such as 'POST /pay card=1'")
     if protocol_of(code):
         app = code
@@ -80,7 +84,7 @@ def _web_caller(code: Any, samples: list[object]) -> Caller:
 
 
 class CeleryTask(Caller):
-    """Runs the task in Celery's own tracer, so that its retries, signals and handlers of failure work."""
+    """Calls a Celery task through Celery's own tracer, so that its retries, signals and failure handlers work."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
         super().__init__(task, samples)
@@ -89,7 +93,9 @@ class CeleryTask(Caller):
             "give the task `acks_late=True, reject_on_worker_lost=True`, so that it comes again after a crash; then check "
             "again that it can run twice"
         )
-        self.may_be_periodic = all(isinstance(one, Arguments) and not (one.positional or one.named) for one in samples)
+        self.may_be_periodic = all(
+            isinstance(sample, Arguments) and not (sample.positional or sample.named) for sample in samples
+        )
         if task.acks_late and not task.reject_on_worker_lost:
             self.notes.append("without reject_on_worker_lost=True, Celery drops a task if only its own process is killed")
         if not issubclass(Exception, tuple(getattr(task, "autoretry_for", None) or ())):
@@ -114,6 +120,8 @@ class CeleryTask(Caller):
 
 
 class DjangoTask(Caller):
+    """Calls the function of a task of Django's tasks framework, with a minimal context if it takes one."""
+
     def __init__(self, task: Any, samples: list[object]) -> None:
         super().__init__(task, samples)
         self.notes.append(_RUN_AGAIN)

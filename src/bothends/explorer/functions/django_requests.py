@@ -26,7 +26,8 @@ def django_application(environ: dict[str, Any], start_response: Any) -> Iterable
 
 @contextmanager
 def admitting(user: str | None, reach: Callable[[object], None]) -> Iterator[None]:
-    """Calls ``reach`` with the view to which the request leads."""
+    """Makes Django accept a sample request within the block: from any host, without a CSRF token, and logged in as ``user`` if
+    one is given. ``reach`` is called with the view to which the request leads."""
     from django.core.handlers.base import BaseHandler
     from django.http import HttpRequest, HttpResponse
 
@@ -38,7 +39,7 @@ def admitting(user: str | None, reach: Callable[[object], None]) -> Iterator[Non
         return match
 
     def answer_plainly(request: HttpRequest, *error: object, status_code: int = 500) -> HttpResponse:
-        """Replaces the page of ``DEBUG``, which is slow, and runs each query that a variable holds."""
+        """Replaces Django's ``DEBUG`` error page, which is slow, and runs each query that a local variable holds."""
         return HttpResponse(status=status_code)
 
     with replacing() as put:

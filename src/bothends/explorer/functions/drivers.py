@@ -1,4 +1,4 @@
-"""Makes an engine of SQLAlchemy with psycopg, in place of one whose driver the check cannot watch."""
+"""Builds a SQLAlchemy engine on psycopg, to replace one whose driver the check cannot intercept."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ __all__ = ["with_psycopg"]
 
 
 def with_psycopg(engine: Any) -> Any:
-    """Keeps the engine's JSON functions, and those of its ``connect_args`` that libpq knows."""
+    """Returns a SQLAlchemy engine like ``engine`` that uses psycopg. It keeps the engine's JSON functions, and those of its
+    ``connect_args`` that libpq knows."""
     from psycopg.pq import Conninfo
     from sqlalchemy import create_engine
     from sqlalchemy.pool import NullPool
@@ -18,12 +19,12 @@ def with_psycopg(engine: Any) -> Any:
 
     dialect = engine.dialect
     creator = engine.pool._creator
-    given = inspect.getclosurevars(creator).nonlocals.get("cparams", {}) if inspect.isfunction(creator) else {}
+    connect_args = inspect.getclosurevars(creator).nonlocals.get("cparams", {}) if inspect.isfunction(creator) else {}
     known = {option.keyword.decode() for option in Conninfo.get_defaults()}
-    arguments = {name: value for name, value in given.items() if name in known and isinstance(value, str | int)}
-    if "database" in given:
-        arguments["dbname"] = given["database"]
-    if settings := given.get("server_settings"):  # of asyncpg
+    arguments = {name: value for name, value in connect_args.items() if name in known and isinstance(value, str | int)}
+    if "database" in connect_args:
+        arguments["dbname"] = connect_args["database"]
+    if settings := connect_args.get("server_settings"):  # of asyncpg
         arguments["options"] = " ".join(as_option(f"{name}={value}") for name, value in settings.items())
     return create_engine(
         engine.url.set(drivername="postgresql+psycopg_async" if dialect.is_async else "postgresql+psycopg"),

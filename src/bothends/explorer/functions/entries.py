@@ -13,19 +13,21 @@ __all__ = ["Entry"]
 
 
 class Entry:
-    """Watches a function, or the methods that a class defines. It costs nothing once one of them has run."""
+    """Detects with a profile hook whether a function, or any method that a class defines, is ever called. It costs nothing once
+    one of them has run."""
 
     def __init__(self, written: object) -> None:
         members = vars(written).values() if isinstance(written, type) else [written]
-        functions = [inspect.unwrap(one) for one in members if inspect.isroutine(one)]
-        self._codes = {one.__code__ for one in functions if hasattr(one, "__code__")}
+        functions = [inspect.unwrap(member) for member in members if inspect.isroutine(member)]
+        self._codes = {function.__code__ for function in functions if hasattr(function, "__code__")}
         self.is_awaited = bool(self._codes)
-        """Whether there is something to watch, and it has not run yet."""
+        """Whether there is a function to watch, and it has not been called yet."""
 
     @contextmanager
     def watched(self) -> Iterator[None]:
-        """Watches this thread, and those that start within the block."""
-        if self.is_awaited and sys.getprofile() not in (None, self._notice):  # a profiler cannot be put back
+        """Watches for a call of the function within the block, in this thread and in threads that start meanwhile."""
+        # Another profiler is active and could not be restored afterwards, so stop watching.
+        if self.is_awaited and sys.getprofile() not in (None, self._notice):
             self.is_awaited = False
         if not self.is_awaited:
             yield

@@ -1,4 +1,4 @@
-"""Makes what holds connections to the user's database connect anew: engines, sessions, pools and Django's handler.
+"""Makes the objects that hold connections to the user's database connect again: engines, sessions, pools and Django's handler.
 
 New connections lead to the scratch database. Those that were open are put aside with their transactions, and come back after
 the check.
@@ -43,7 +43,11 @@ _COPIED = {
 
 
 class Holders:
-    """``is_second`` returns whether the second of two simultaneous calls runs. ``refuse`` raises for a driver's name."""
+    """Redirects the user's engines, sessions, pools and open connections to the scratch database during a check.
+
+    ``is_second`` returns whether the second of two concurrent calls is running. ``refuse`` raises an error for the name of an
+    unsupported driver.
+    """
 
     def __init__(self, sources: Sources, is_second: Callable[[], bool], refuse: Callable[[str], NoReturn]) -> None:
         self._sources = sources
@@ -77,7 +81,8 @@ class Holders:
             yield
 
     def forget(self) -> None:
-        """Lets go of the connections of a process that has ended."""
+        """Drops the connections and sessions of a simulated process that has ended, and resets the cookies of Django's test
+        clients."""
         self._twins.clear()
         for scoped in self._scoped:
             scoped.registry = {} if isinstance(scoped.registry, dict) else threading.local()
@@ -92,12 +97,13 @@ class Holders:
     # Connections and sessions that the user's code holds
 
     def moved(self, value: Any) -> Any:
-        """Returns what stands for ``value`` in the check, or None if it stays."""
+        """Returns the replacement for ``value`` during the check, such as a proxy for an open connection or session. Returns
+        None if the value needs none."""
         place: tuple[Any, str] | None = _COPIED.get(id(value))
         if type(value) is FunctionType and (value.__module__, value.__name__) == ("django.core.mail", "get_connection"):
             place = sys.modules[value.__module__], value.__name__
         if place is not None:
-            return lambda *given, **options: getattr(*place)(*given, **options)
+            return lambda *arguments, **options: getattr(*place)(*arguments, **options)
         make = self._maker(value)
         return None if make is None else Moved(type(value), partial(self._twin, value, make))
 
@@ -113,8 +119,8 @@ class Holders:
         return self._twin(value, make)
 
     def _maker(self, value: Any) -> Callable[[], Any] | None:
-        kind = type(value)
-        if issubclass(kind, sqlite3.Connection):
+        cls = type(value)
+        if issubclass(cls, sqlite3.Connection):
             name = self._sources.name_of(value)
             return None if name is None else partial(_like_sqlite, value, name, _has_foreign_keys(value))
         if has_class(value, "psycopg", "Connection"):
@@ -122,58 +128,58 @@ class Holders:
             return (
                 None
                 if url is None
-                else lambda: kind.connect(
+                else lambda: cls.connect(
                     url, autocommit=value.autocommit, row_factory=value.row_factory, cursor_factory=value.cursor_factory
                 )
             )
-        if issubclass(kind, sqlite3.Cursor) or has_class(value, "psycopg", "Cursor"):
+        if issubclass(cls, sqlite3.Cursor) or has_class(value, "psycopg", "Cursor"):
             return (lambda: self._twin_of(value.connection).cursor()) if self._maker(value.connection) else None
-        if str(kind.__module__).startswith(tuple(name.partition(".")[0] for name in _UNSEEN)) and hasattr(kind, "close"):
-            return partial(self._refuse, kind.__module__.partition(".")[0])
+        if str(cls.__module__).startswith(tuple(name.partition(".")[0] for name in _UNSEEN)) and hasattr(cls, "close"):
+            return partial(self._refuse, cls.__module__.partition(".")[0])
         if has_class(value, "sqlalchemy.engine", "Connection"):
             return lambda: value.engine.connect()
         if has_class(value, "sqlalchemy.orm", "Session"):
-            return lambda: kind(
+            return lambda: cls(
                 bind=value.bind and value.bind.engine,
                 autoflush=value.autoflush,
                 expire_on_commit=value.expire_on_commit,
                 binds={key: bind.engine for key, bind in _binds(value).items()},
             )
-        if hasattr(kind, "_sa_class_manager") and (state := value._sa_instance_state).persistent:
-            return partial(self._loaded, state.session, kind, state.identity)
+        if hasattr(cls, "_sa_class_manager") and (state := value._sa_instance_state).persistent:
+            return partial(self._loaded, state.session, cls, state.identity)
         return None
 
-    def _loaded(self, session: Any, kind: type[Any], identity: object) -> Any:
-        return self._twin_of(session).get(kind, identity)
+    def _loaded(self, session: Any, cls: type[Any], identity: object) -> Any:
+        return self._twin_of(session).get(cls, identity)
 
     # Libraries
 
     def _sqlalchemy(self, put: Put, stack: ExitStack) -> None:
-        for one in gc.get_objects():
-            if not str(type(one).__module__).startswith("sqlalchemy."):
+        for instance in gc.get_objects():
+            if not str(type(instance).__module__).startswith("sqlalchemy."):
                 continue
-            if has_class(one, "sqlalchemy.engine", "Engine") and "pool" in vars(one):
-                self._engine(one, put)
-            elif has_class(one, "sqlalchemy.orm", "sessionmaker") and one.kw.get("bind") is not None:
-                stack.enter_context(mock.patch.dict(one.kw, bind=one.kw["bind"].engine))
-            elif has_class(one, "sqlalchemy.util", "ScopedRegistry"):
-                stack.callback(setattr, one, "registry", one.registry)
-                self._scoped.append(one)
-        for one in gc.get_objects():
-            if has_class(one, "sqlalchemy.engine.base", "OptionEngine"):  # it shares the pool, but not the attribute
-                put(one, "dialect", _original(one).dialect)
+            if has_class(instance, "sqlalchemy.engine", "Engine") and "pool" in vars(instance):
+                self._engine(instance, put)
+            elif has_class(instance, "sqlalchemy.orm", "sessionmaker") and instance.kw.get("bind") is not None:
+                stack.enter_context(mock.patch.dict(instance.kw, bind=instance.kw["bind"].engine))
+            elif has_class(instance, "sqlalchemy.util", "ScopedRegistry"):
+                stack.callback(setattr, instance, "registry", instance.registry)
+                self._scoped.append(instance)
+        for instance in gc.get_objects():
+            if has_class(instance, "sqlalchemy.engine.base", "OptionEngine"):  # it shares the pool, but not the attribute
+                put(instance, "dialect", _original(instance).dialect)
         stack.callback(self._scoped.clear)
         record = sys.modules["sqlalchemy.pool.base"]._ConnectionRecord
         put(record, "_ConnectionRecord__connect", _setting_up()(record._ConnectionRecord__connect))
-        kind = sys.modules["sqlalchemy.engine"].Engine
+        engine_class = sys.modules["sqlalchemy.engine"].Engine
 
-        def make(plain: Any, engine: Any, *given: Any, **options: Any) -> None:
-            plain(engine, *given, **options)
+        def make(original: Any, engine: Any, *arguments: Any, **options: Any) -> None:
+            original(engine, *arguments, **options)
             if engine.dialect.name != "sqlite" and engine.dialect.driver != "psycopg":
                 self._engine(engine, put)
 
         # ``create_engine`` learns its options from the parameters in this function's code, which ``decorator`` keeps.
-        put(kind, "__init__", sys.modules["sqlalchemy.util"].decorator(make)(kind.__init__))
+        put(engine_class, "__init__", sys.modules["sqlalchemy.util"].decorator(make)(engine_class.__init__))
 
     def _engine(self, engine: Any, put: Put) -> None:
         from sqlalchemy.pool import NullPool
@@ -191,7 +197,7 @@ class Holders:
             return
         if dialect.name == "sqlite" and engine.url.database in (None, "", ":memory:"):
             records = [*getattr(pool, "_all_conns", ()), *filter(None, [vars(pool).get("connection")])]
-            name = next((self._sources.name_of(one.dbapi_connection) for one in records if not dialect.is_async), None)
+            name = next((self._sources.name_of(record.dbapi_connection) for record in records if not dialect.is_async), None)
             creator = partial(dialect.connect, name or f"bothends-memory-{id(engine)}")
         elif dialect.name not in ("sqlite", "postgresql"):
             creator = partial(self._refuse, dialect.driver)
@@ -206,7 +212,9 @@ class Holders:
     def _django(self, stack: ExitStack) -> None:
         from django.db import connections
 
-        self._clients = [(one, one.cookies) for one in gc.get_objects() if has_class(one, "django.test", "Client")]
+        self._clients = [
+            (instance, instance.cookies) for instance in gc.get_objects() if has_class(instance, "django.test", "Client")
+        ]
         for client, cookies in self._clients:
             stack.callback(setattr, client, "cookies", cookies)
         for alias in connections:
@@ -234,7 +242,8 @@ def _binds(session: Any) -> Any:
 
 
 def _flush(session: Any) -> None:
-    """Writes a fixture's pending rows, as its next query would, if a rollback can still take them back."""
+    """Flushes the pending rows of a test fixture's SQLAlchemy session, as its next query would, if a rollback can still undo
+    them."""
     is_pending = session.autoflush and session.is_active and (session.new or session.dirty or session.deleted)
     if is_pending and session.bind is not None and not session.bind.dialect.is_async:
         driver = session.connection().connection.dbapi_connection
@@ -246,7 +255,7 @@ def _flush(session: Any) -> None:
 
 
 def _is_closed(twin: Any) -> bool:
-    """Returns whether a connection to PostgreSQL is lost. Its owner would connect again."""
+    """Returns whether ``twin`` is a psycopg connection that is closed. Its owner would connect again."""
     return has_class(twin, "psycopg", "Connection") and bool(twin.closed)
 
 
@@ -281,10 +290,10 @@ def _without_pools(pools: Any, put: Put) -> None:
 
     async def nothing(*_: Any, **__: Any) -> None: ...
 
-    kinds = (pools.ConnectionPool, get, lambda *_, **__: None), (pools.AsyncConnectionPool, get_async, nothing)
-    for kind, getconn, idle in kinds:
-        put(kind, "getconn", getconn)
-        put(kind, "putconn", lambda pool, connection: connection.close())
-        put(kind, "_open", lambda pool: None)
+    pool_classes = (pools.ConnectionPool, get, lambda *_, **__: None), (pools.AsyncConnectionPool, get_async, nothing)
+    for pool_class, getconn, idle in pool_classes:
+        put(pool_class, "getconn", getconn)
+        put(pool_class, "putconn", lambda pool, connection: connection.close())
+        put(pool_class, "_open", lambda pool: None)
         for name in ("open", "wait", "close"):
-            put(kind, name, idle)
+            put(pool_class, name, idle)

@@ -1,4 +1,5 @@
-"""Imports a module of a project as it lies in the working directory: by name or by path, below ``src/``, and after Django."""
+"""Imports a module of the project in the working directory, by name or by path. It also looks below ``src/``, and sets up
+Django first."""
 
 from __future__ import annotations
 
@@ -28,7 +29,8 @@ _SETTINGS_IN_TEXT = re.compile(rf"""{_SETTINGS}["']\s*(?:,|\]\s*=)\s*["']([\w.]+
 
 
 def module_named(name: str, what: str) -> ModuleType:
-    """Imports the module with this name or path, which ``what`` names. Raises ConfigError."""
+    """Imports the module with the dotted name or file path ``name``. ``what`` describes the argument in error messages. Raises
+    ConfigError."""
     _add_to_path(Path.cwd())
     root, module = _of_path(Path(name).resolve(), what) if name.endswith(".py") else (_root_of(name), name)
     _add_to_path(root)
@@ -40,14 +42,15 @@ def module_named(name: str, what: str) -> ModuleType:
 
 @contextmanager
 def explaining(act: str) -> Iterator[None]:
-    """Turns an error of the user's code into a ConfigError with its line, so that it does not pass for a finding."""
+    """Turns an error of the user's code within the block into a ConfigError with its source line, so that it is not mistaken
+    for a finding. ``act`` says what was being done."""
     try:
         yield
     except (BothendsError, ImportError):
         raise
     except Exception as error:
-        own = [frame for frame in traceback.extract_tb(error.__traceback__) if is_users(frame.filename)]
-        line = f" at {relpath(own[-1].filename)}:{own[-1].lineno}" if own else ""
+        user_frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_users(frame.filename)]
+        line = f" at {relpath(user_frames[-1].filename)}:{user_frames[-1].lineno}" if user_frames else ""
         text = " ".join(str(error).replace(";", ",").split())
         raise ConfigError(
             f"{act} raises {type(error).__name__}{line}: {text}; run the check with the environment variables and in the "
@@ -63,7 +66,7 @@ def _add_to_path(folder: Path) -> None:
 def _roots() -> list[Path]:
     """Returns the folders from which a project's modules are usually imported."""
     here = Path.cwd()
-    return [here, here / "src", *(one.parent for one in sorted(here.glob("*/manage.py")))]
+    return [here, here / "src", *(manage.parent for manage in sorted(here.glob("*/manage.py")))]
 
 
 def _root_of(module: str) -> Path:
@@ -86,15 +89,15 @@ def _of_path(file: Path, what: str) -> tuple[Path, str]:
 def _set_up_django(root: Path) -> None:
     if has_django() or importlib.util.find_spec("django") is None:
         return
-    if (manage := next((one for one in (Path("manage.py"), root / "manage.py") if one.is_file()), None)) is not None:
-        given = os.environ.get(_SETTINGS)
+    if (manage := next((path for path in (Path("manage.py"), root / "manage.py") if path.is_file()), None)) is not None:
+        configured = os.environ.get(_SETTINGS)
         text = manage.read_text(errors="replace")
         if "execute_from_command_line" in text:
             _run_until_django(manage.resolve())
         elif named := _SETTINGS_IN_TEXT.search(text):
             os.environ[_SETTINGS] = named[1]
-        if given:
-            _prefer_settings(given)
+        if configured:
+            _prefer_settings(configured)
     if settings := os.environ.get(_SETTINGS):
         import django
 
@@ -116,7 +119,7 @@ def _prefer_settings(module: str) -> None:
 
 
 class _AtDjango(BaseException):
-    """``manage.py`` has made its preparations."""
+    """Raised to stop ``manage.py`` when it has made its preparations and hands over to Django."""
 
 
 def _run_until_django(manage: Path) -> None:

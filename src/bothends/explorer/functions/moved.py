@@ -1,4 +1,4 @@
-"""Stands for a connection or a session that was open before the check, and so leads to the user's own database."""
+"""A proxy for a connection or a session that was open before the check, and so leads to the user's own database."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ __all__ = ["Moved"]
 
 
 class Moved:
-    """Passes everything on to ``twin()``: the connection that the present process has to the scratch database."""
+    """Replaces a connection or session of the user's, and forwards everything to ``twin()``: its counterpart on the scratch
+    database in the current simulated process."""
 
     __slots__ = ("_bothends_kind", "_bothends_twin")
 

@@ -34,32 +34,35 @@ _CUT = f"the generator was closed after {_ITEMS_MAX:,} items, so what it does la
 
 
 class _Items(list[object]):
-    """What has been read of a generator."""
+    """The items that were read from a generator which the checked function returned."""
 
 
 class Caller(OwnCode):
-    """``invoke`` is the same for all code: it enters ``within``, makes the arguments, and ends their transactions. Subclasses
-    replace ``send``."""
+    """Calls a plain function with sample arguments, and is the base class of the callers for frameworks.
+
+    ``invoke`` is the same for all code: it enters ``within``, builds the arguments, and ends their transactions. Subclasses
+    override ``send``.
+    """
 
     def __init__(self, function: Any, samples: list[object], title: str = "") -> None:
         super().__init__(function, messages=samples, is_plain=True)
         self._title = title
         self.notes: list[str] = []
-        """Where the check and the framework differ."""
+        """Notes for the report on where the check behaves differently from the framework."""
         self.named_modules: list[str] = []
         """The modules through which the user has named the code."""
         self.within: Callable[[], AbstractContextManager[object]] = nullcontext
-        """Makes the context of each call."""
+        """Returns the context manager within which each call runs."""
         self.moved: Callable[[Any], Any] = lambda value: None
-        """Returns what stands for a connection or a session in the check."""
+        """Returns the replacement for a connection or a session during the check, or None for other values."""
         self.unrecorded: Callable[[], AbstractContextManager[None]] = nullcontext
-        """Keeps faults from what a process does when it starts."""
+        """Returns a context manager within which nothing is recorded and no fault is injected, for start-up work."""
 
     @property
     def written(self) -> Any:
-        found = super().written
-        method = None if isinstance(found, type) else inspect.getattr_static(found, "__call__", None)
-        return inspect.unwrap(method) if callable(method) and is_users_function(inspect.unwrap(method)) else found
+        function = super().written
+        method = None if isinstance(function, type) else inspect.getattr_static(function, "__call__", None)
+        return inspect.unwrap(method) if callable(method) and is_users_function(inspect.unwrap(method)) else function
 
     @property
     def name(self) -> str:
@@ -69,17 +72,18 @@ class Caller(OwnCode):
 
     @property
     def modules(self) -> list[str]:
-        """An object of a library, such as an application, does not make that library the user's code."""
+        """The modules that count as the user's code. If the target is a library's object, such as an application, that library
+        is not among them."""
         is_defined = inspect.isroutine(self.written) or inspect.isclass(self.written)
         return [*self.named_modules, *(super().modules if is_defined else ())]
 
     @property
     def is_async(self) -> bool:
-        awaits = any(isinstance(one, Expression) and one.awaits for one in self.messages)
+        awaits = any(isinstance(sample, Expression) and sample.awaits for sample in self.messages)
         return awaits or inspect.iscoroutinefunction(self.written) or inspect.isasyncgenfunction(self.written)
 
     def __call__(self) -> Any:
-        """Makes the first call, outside of any delivery."""
+        """Calls the function with the first sample, without a simulated delivery."""
         return self.invoke(self.messages[0], lambda: None)
 
     def in_context(self, function: Any) -> Callable[[], object]:
@@ -91,19 +95,21 @@ class Caller(OwnCode):
         return f"call #{number}"
 
     def roots(self) -> list[object]:
-        """Returns containers of the framework in which the user's code keeps something."""
+        """Returns the framework's objects that hold data of the user's code, so that this data is reset after a simulated
+        crash."""
         return []
 
     @cached_property
     def entry(self) -> Entry:
-        """Watches the user's own function, unless that is called directly, or dispatches by type."""
+        """Detects whether the user's own function is ever entered. It watches nothing if that function is called directly, or
+        dispatches by type."""
         is_certain = self.function is self.written or (inspect.isfunction(self.function) and "dispatch" in vars(self.function))
         return Entry(None if is_certain else self.written)
 
     def obstacle(self, *, has_failed: bool) -> Obstacle | None:
-        for one in self.messages:
-            if isinstance(one, Expression) and one.missing_row:
-                return Obstacle(one.missing_row, "add that row to the database, or name one that is there")
+        for sample in self.messages:
+            if isinstance(sample, Expression) and sample.missing_row:
+                return Obstacle(sample.missing_row, "add that row to the database, or name one that is there")
         if has_failed or not self.entry.is_awaited:
             return None
         return Obstacle(
@@ -114,7 +120,7 @@ class Caller(OwnCode):
     # One attempt
 
     def send(self, sample: Any, acknowledge: Callable[[], None]) -> object:
-        """Calls the code as its framework does. Returns a coroutine if ``is_async``."""
+        """Calls the code with one ``sample``, as its framework does. Returns a coroutine if ``is_async``."""
         try:
             return self._note_cut(_read_out(self.function(*sample.positional, **sample.named)))
         except SystemExit as ending:
@@ -130,29 +136,29 @@ class Caller(OwnCode):
     def invoke(self, message: Any, acknowledge: Callable[[], None]) -> object:
         if self.is_async:
             return self._invoke_async(message, acknowledge)
-        made: list[Any] = []
+        created: list[Any] = []
         with self.within(), ExitStack() as stack:
             values = None
             if isinstance(message, Expression):
                 with message.reading():
-                    values = message.evaluate(made)
-            for one in filter(inspect.isgenerator, made):
-                stack.callback(one.close)
+                    values = message.evaluate(created)
+            for resource in filter(inspect.isgenerator, created):
+                stack.callback(resource.close)
             sample = self._sample(message, values)
-            owned = _transactions(sample, made)
+            owned = _transactions(sample, created)
             try:
                 with self.entry.watched():
                     result = _accepted(self.send(sample, acknowledge))
-                for one in owned:
-                    one.commit()
+                for resource in owned:
+                    resource.commit()
             except Exception:
-                for one in owned:
-                    one.rollback()
+                for resource in owned:
+                    resource.rollback()
                 raise
             return result
 
     async def _invoke_async(self, message: Any, acknowledge: Callable[[], None]) -> None:
-        made: list[Any] = []
+        created: list[Any] = []
         async with AsyncExitStack() as stack:
             context = self.within()
             if isinstance(context, AbstractAsyncContextManager):
@@ -162,27 +168,28 @@ class Caller(OwnCode):
             values = None
             if isinstance(message, Expression):
                 with message.reading():
-                    values = await _awaited(message.evaluate(made))
-            for one in made:
-                if inspect.isgenerator(one):
-                    stack.callback(one.close)
-                elif inspect.isasyncgen(one):
-                    stack.push_async_callback(one.aclose)
+                    values = await _awaited(message.evaluate(created))
+            for resource in created:
+                if inspect.isgenerator(resource):
+                    stack.callback(resource.close)
+                elif inspect.isasyncgen(resource):
+                    stack.push_async_callback(resource.aclose)
             sample = self._sample(message, values)
-            owned = _transactions(sample, made)
+            owned = _transactions(sample, created)
             try:
                 with self.entry.watched():
                     _accepted(self._note_cut(await _read_out_async(await _awaited(self.send(sample, acknowledge)))))
-                for one in owned:
-                    await _awaited(one.commit())
+                for resource in owned:
+                    await _awaited(resource.commit())
             except Exception:
-                for one in owned:
-                    await _awaited(one.rollback())
+                for resource in owned:
+                    await _awaited(resource.rollback())
                 raise
 
     def _sample(self, message: object, values: tuple[tuple[Any, ...], dict[str, Any]] | None) -> object:
-        """Returns a request as it is, and arguments as a new delivery has them. ``values`` are those of an expression."""
-        id = f"00000000-0000-4000-8000-{[one is message for one in self.messages].index(True) + 1:012}"
+        """Prepares ``message`` for one attempt: arguments are copied, as a new delivery has them, and a request is returned
+        unchanged. ``values`` are the evaluated arguments of an expression."""
+        id = f"00000000-0000-4000-8000-{[sample is message for sample in self.messages].index(True) + 1:012}"
         if values is not None:
             return Arguments(*values, id)
         if isinstance(message, Arguments):
@@ -199,18 +206,18 @@ class Caller(OwnCode):
         return copy.deepcopy(value) if hasattr(type(value), "refresh_from_db") else value  # a model of Django's
 
 
-def _transactions(sample: object, made: list[Any]) -> list[Any]:
-    """Returns the connections and sessions whose transactions the maker of a call would end: its arguments, and those
-    that an expression has opened or has read a row from."""
-    given = [*sample.positional, *sample.named.values()] if isinstance(sample, Arguments) else []
-    found = [one for one in given if type(one) is Moved and hasattr(one, "rollback") and hasattr(one, "commit")]
-    for one in (*made, *given) if made else ():
-        if hasattr(type(one), "_sa_class_manager"):
-            one = one._sa_instance_state.async_session or one._sa_instance_state.session
-        is_drivers = any(kind.__module__.startswith(_DRIVERS) for kind in type(one).__mro__)
-        if is_drivers and hasattr(one, "commit") and not any(one is other for other in found):
-            found.append(one)
-    return found
+def _transactions(sample: object, created: list[Any]) -> list[Any]:
+    """Returns the connections and sessions that a real caller would commit or roll back after the call: those among its
+    arguments, and those that an expression has opened or has read a row from."""
+    arguments = [*sample.positional, *sample.named.values()] if isinstance(sample, Arguments) else []
+    owners = [value for value in arguments if type(value) is Moved and hasattr(value, "rollback") and hasattr(value, "commit")]
+    for value in (*created, *arguments) if created else ():
+        if hasattr(type(value), "_sa_class_manager"):
+            value = value._sa_instance_state.async_session or value._sa_instance_state.session
+        is_drivers = any(cls.__module__.startswith(_DRIVERS) for cls in type(value).__mro__)
+        if is_drivers and hasattr(value, "commit") and not any(value is other for other in owners):
+            owners.append(value)
+    return owners
 
 
 async def _awaited(result: Any) -> Any:
@@ -218,7 +225,8 @@ async def _awaited(result: Any) -> Any:
 
 
 def _read_out(result: Any) -> Any:
-    """Returns the items of a generator, whose code runs only as it is read, and any other result as it is."""
+    """Exhausts ``result`` if it is a generator, whose code runs only as it is read, and returns its items. Any other result is
+    returned unchanged."""
     if not inspect.isgenerator(result):
         return result
     with closing(result):
@@ -238,7 +246,7 @@ async def _read_out_async(result: Any) -> Any:
 
 
 def _accepted(result: Any) -> Any:
-    """Raises Rejected for a response with an error's status, such as that of a test client."""
+    """Returns ``result``, or raises Rejected if it is a response with an HTTP error status, such as that of a test client."""
     status = getattr(result, "status_code", None)
     if isinstance(status, int) and status >= 400:
         raise Rejected(status, "")

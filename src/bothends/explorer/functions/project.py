@@ -43,8 +43,12 @@ _NAMES_MAX = 10
 
 
 class Project:
-    """Implements ``Framework``. It serves two simulations: the first ends where the code connects, and the second begins with
-    a copy of that database. ``scene`` is the present one."""
+    """The user's project around a checked function: its modules, its database and its stand-ins. Implements
+    ``FrameworkAdapter``.
+
+    It serves two simulations: the first stops where the code connects, and the second begins with a copy of that database.
+    ``scene`` is the current one.
+    """
 
     scene: Scene
 
@@ -58,18 +62,20 @@ class Project:
         caller.unrecorded = self._unrecorded
         self._sealed = Sealed()
         self._imported_by = cache(lambda module: list(_imported_by(module)))
-        """Parses each module once, which takes a second in a large project."""
+        """Returns the names that a module imports. It is cached, since parsing the modules of a large project takes a
+        second."""
         self.services = self._services()
 
     def _services(self) -> list[Service]:
-        """Returns the services whose outbox or inbox the code may use, or else one that only lends the explorer its tables."""
-        own = self._reached(self._caller.modules)
-        found = [value for module in own for value in vars(module).values() if issubclass(type(value), Service)]
+        """Returns the services whose outbox or inbox the code may use, or else a placeholder service that only provides the
+        tables of bothends."""
+        user_modules = self._reached(self._caller.modules)
+        services = [value for module in user_modules for value in vars(module).values() if issubclass(type(value), Service)]
         if has_django() and sys.modules["django.apps"].apps.is_installed("bothends.django"):
-            found.append(import_module("bothends.django.conf").project_service())
-        for included in dict.fromkeys(name for service in found for name in service.include):
+            services.append(import_module("bothends.django.conf").project_service())
+        for included in dict.fromkeys(name for service in services for name in service.include):
             import_module(included)
-        return list({service.name: service for service in found}.values()) or [Service("check")]
+        return list({service.name: service for service in services}.values()) or [Service("check")]
 
     def module_names(self) -> list[str]:
         roots = list(self._caller.modules)
@@ -82,35 +88,38 @@ class Project:
         return self._reached(self.module_names())
 
     def _reached(self, names: Sequence[str]) -> list[ModuleType]:
-        """Returns the user's modules among ``names``, and those from which they have imported something."""
-        found: dict[str, ModuleType] = {}
+        """Returns the user's modules among ``names``, and those that they import, directly or indirectly."""
+        modules: dict[str, ModuleType] = {}
         waiting = deque(names)
         while waiting:
             name = waiting.popleft()
             module = sys.modules.get(name)
-            if module is None or name in found or not is_users(getattr(module, "__file__", None) or "<"):
+            if module is None or name in modules or not is_users(getattr(module, "__file__", None) or "<"):
                 continue
-            found[name] = module
+            modules[name] = module
             waiting.extend(self._imported_by(module))
-        return list(found.values())
+        return list(modules.values())
 
     def roots(self) -> list[object]:
-        samples = [one for one in self._caller.messages if isinstance(one, Arguments)]
-        return [*self._caller.roots(), *(value for one in samples for value in (*one.positional, *one.named.values()))]
+        samples = [sample for sample in self._caller.messages if isinstance(sample, Arguments)]
+        return [*self._caller.roots(), *(value for sample in samples for value in (*sample.positional, *sample.named.values()))]
 
     # The database
 
     def read_database(self) -> str | None:
         """Reads the database to which the code has connected, and returns its URL if that is PostgreSQL."""
         used = self._sources.used
-        self._snapshot = Snapshot() if used is None else self._sources.read(frozenset(one.schema for one in self.services))
+        self._snapshot = (
+            Snapshot() if used is None else self._sources.read(frozenset(service.schema for service in self.services))
+        )
         return used if self._sources.is_postgresql else None
 
     def sqlite_names(self) -> list[str]:
         return [self._sources.used] if self._snapshot is not None and self._sources.used is not None else []
 
     def has_moved(self, place: str) -> bool:
-        """Returns whether a file or an address that is open is that of the database."""
+        """Returns whether ``place``, an open file or network address, belongs to the user's database, which the check replaces
+        by a copy."""
         used = self._sources.used
         if used is None or not self._sources.is_postgresql:
             return used is not None and place.startswith(used)
@@ -132,7 +141,7 @@ class Project:
                 stack.enter_context(
                     self._sources.watched(url.removeprefix("sqlite:///"), self.scene.guard.is_own_thread, self._stop)
                 )
-            stack.enter_context(self._sealed.refusing(self._refuse_the_old))
+            stack.enter_context(self._sealed.refusing(self._refuse_preexisting_connection))
             stack.enter_context(mock.patch.dict(os.environ, self._snapshot.environment if self._snapshot else {}))
             stack.enter_context(warnings.catch_warnings())
             warnings.filterwarnings("always", "coroutine .* was never awaited")
@@ -140,20 +149,22 @@ class Project:
             yield
 
     def _log_error(self, msg: object, *_: object, **__: object) -> None:
-        """Notes an error that the code logs, since it may have skipped its work. The arguments may be secret."""
+        """Replaces ``Logger.error``, and records that the code logged an error, since it may have skipped its work. The
+        arguments are left out, as they may be secret."""
         if self.scene.recording.running:
-            kind = f" ({type(error).__name__})" if (error := sys.exception()) else ""
-            self.scene.recording.note("logs", shown("", str(msg)) + kind)
+            suffix = f" ({type(error).__name__})" if (error := sys.exception()) else ""
+            self.scene.recording.note("logs", shown("", str(msg)) + suffix)
 
     def _warn(self, show: Callable[..., None], message: object, kind: type[Warning], file: str, line: int, *more: Any) -> None:
-        """Reports a forgotten ``await``. After a fault, coroutines are dropped for good reasons."""
+        """Replaces ``warnings.showwarning``, and reports a forgotten ``await`` in the user's code. That is skipped after a
+        fault, when coroutines are dropped for good reasons."""
         recording = self.scene.recording
         if "was never awaited" not in str(message):
             show(message, kind, file, line, *more)
         elif recording.running and not (recording.plan or recording.is_moot) and is_users(file):
             self.scene.guard.note(Action.LEFT, str(message), "put `await` before it", Where(file, line, self._caller.name))
 
-    def _refuse_the_old(self) -> NoReturn:
+    def _refuse_preexisting_connection(self) -> NoReturn:
         self.scene.guard.refuse(
             Action.WRITE,
             "a connection that was open before the check, and leads to your own database,",
@@ -173,7 +184,8 @@ class Project:
 
     @contextmanager
     def session(self) -> Iterator[None]:
-        """Gives an invariant nothing but new connections."""
+        """Surrounds a case or an invariant. It provides no session, and only makes sure that the code within gets new
+        connections."""
         try:
             self.forget()
             yield
@@ -220,7 +232,7 @@ def _imported_by(module: ModuleType) -> Iterator[str]:
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
-            yield from (one.name for one in node.names)
+            yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and (module.__package__ or not node.level):
             name = resolve_name("." * node.level + (node.module or ""), module.__package__)
-            yield from (name, *(f"{name}.{one.name}" for one in node.names))
+            yield from (name, *(f"{name}.{alias.name}" for alias in node.names))

@@ -30,6 +30,8 @@ _UPLOAD_MAX = 10_000_000
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
+    """The Python arguments of one sample call of the checked function."""
+
     positional: tuple[Any, ...] = ()
     named: Mapping[str, Any] = field(default_factory=dict)
     id: str = ""
@@ -38,33 +40,35 @@ class Arguments:
 
 @dataclass(frozen=True, slots=True)
 class Request:
+    """An HTTP request that is sent to the checked view or application as a sample call."""
+
     verb: str
     path: str
     headers: Mapping[str, str]
-    """With names in lower case. ``content-type`` is among them."""
+    """The request's headers, with names in lower case. ``content-type`` is among them."""
     body: bytes
     user: str | None = None
     """The name of Django's user who is logged in."""
 
 
 def sample_of(given: object) -> Arguments | Expression | Request:
-    """Returns the call that an item of ``explore``'s list stands for."""
+    """Converts an item of the list given to ``explore`` into a sample call: arguments, an expression, or an HTTP request."""
     if isinstance(given, Arguments | Expression | Request):
         return given
     if isinstance(given, type(mock.call)):
         return Arguments(tuple(given.args), dict(given.kwargs))
     if isinstance(given, str) and (match := _REQUEST.fullmatch(given)):
         verb, path, headers, body = match.groups()
-        kind = "application/json" if body.startswith(("{", "[")) else "application/x-www-form-urlencoded"
+        content_type = "application/json" if body.startswith(("{", "[")) else "application/x-www-form-urlencoded"
         named = {name.lower(): value for name, value in _HEADER.findall(headers)}
         if named.get("content-type") == _MULTIPART:
             return Request(verb, path, {**named, "content-type": f"{_MULTIPART}; boundary={_BOUNDARY}"}, _multipart(body))
-        return Request(verb, path, {"content-type": kind, **named}, body.strip().encode())
+        return Request(verb, path, {"content-type": content_type, **named}, body.strip().encode())
     return Arguments(given if type(given) is tuple else (given,))
 
 
 def _multipart(fields: str) -> bytes:
-    """Encodes form fields, of which ``name=@path`` is a file. Raises ConfigError."""
+    """Encodes URL-encoded form ``fields`` as a multipart body. A field ``name=@path`` uploads that file. Raises ConfigError."""
     body = b""
     for name, value in parse_qsl(fields.strip(), keep_blank_values=True):
         head = f'--{_BOUNDARY}\r\nContent-Disposition: form-data; name="{quote(name, safe="[]")}"'
@@ -87,10 +91,10 @@ def parsed(text: str, user: str | None, module: ModuleType, option: str = "--cal
         call = _JsonWords().visit(ast.parse(f"f({text.strip()}\n)", mode="eval")).body
         if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name):
             raise ValueError("these are no arguments")
-        if any(not one.arg for one in call.keywords):
+        if any(not keyword.arg for keyword in call.keywords):
             raise ValueError("each named argument needs its name")
         try:
-            named = {str(one.arg): ast.literal_eval(one.value) for one in call.keywords}
+            named = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
             return Arguments(tuple(map(ast.literal_eval, call.args)), named)
         except ValueError:
             return Expression(text, call, module)
@@ -107,5 +111,7 @@ def parsed(text: str, user: str | None, module: ModuleType, option: str = "--cal
 
 
 class _JsonWords(ast.NodeTransformer):
+    """Replaces the names ``true``, ``false`` and ``null`` in a syntax tree by Python's constants."""
+
     def visit_Name(self, node: ast.Name) -> ast.AST:
         return ast.Constant(_JSON_WORDS[node.id]) if node.id in _JSON_WORDS else node

@@ -1,6 +1,6 @@
-"""Makes every connection that was open before the check refuse, since it leads to the user's own database.
+"""Blocks every connection that was open before the check, since it leads to the user's own database.
 
-Those that the check can reach are replaced (``holders.py``). This is for the rest, wherever they are kept.
+Those that the check can reach are replaced (``connection_holders.py``). This module is for the rest, wherever they are kept.
 """
 
 from __future__ import annotations
@@ -36,22 +36,39 @@ _METHODS = {
 
 
 class Sealed:
-    """The connections that are open now. Raises ConfigError for those that nothing can stop: of psycopg2, unless SQLAlchemy
-    keeps it, and of SQLite in another thread."""
+    """Finds the database connections that are open now, so that ``refusing`` can block their use during the check.
+
+    Raises ConfigError for those that cannot be blocked: a psycopg2 connection that SQLAlchemy does not hold, and an SQLite
+    connection of another thread.
+    """
 
     def __init__(self) -> None:
-        found = gc.get_objects()
-        self._sqlite = [one for one in found if issubclass(type(one), sqlite3.Connection) and not isinstance(one, Guard)]
-        self._others = {id(one): one for one in found if type(one).__name__.endswith(("Connection", "ConnectionFairy"))}
-        pooled = {id(one.dbapi_connection) for one in found if type(one).__name__ == "_ConnectionRecord"}
-        unwatched = (one for one in found if has_class(one, "psycopg2.extensions", "connection") and id(one) not in pooled)
-        if any(not one.closed for one in unwatched):
+        objects = gc.get_objects()
+        self._sqlite = [
+            instance
+            for instance in objects
+            if issubclass(type(instance), sqlite3.Connection) and not isinstance(instance, Guard)
+        ]
+        self._others = {
+            id(instance): instance
+            for instance in objects
+            if type(instance).__name__.endswith(("Connection", "ConnectionFairy"))
+        }
+        pooled = {id(record.dbapi_connection) for record in objects if type(record).__name__ == "_ConnectionRecord"}
+        unwatched = (
+            instance
+            for instance in objects
+            if has_class(instance, "psycopg2.extensions", "connection") and id(instance) not in pooled
+        )
+        if any(not connection.closed for connection in unwatched):
             raise ConfigError(
                 "a connection of psycopg2 is open, and the check could not keep it from changing your database; connect with "
                 "psycopg 3 or through SQLAlchemy"
             )
-        lent = {id(one._connection) for one in found if has_class(one, "aiosqlite", "Connection")}
-        if thread := next((name for one in self._sqlite if id(one) not in lent and (name := _other_thread(one))), None):
+        wrapped = {id(instance._connection) for instance in objects if has_class(instance, "aiosqlite", "Connection")}
+        if thread := next(
+            (name for connection in self._sqlite if id(connection) not in wrapped and (name := _other_thread(connection))), None
+        ):
             raise ConfigError(
                 f"the thread {thread} has an SQLite connection open, and the check could not keep it from changing your "
                 f"database; close it first, or open it with check_same_thread=False"
@@ -61,13 +78,16 @@ class Sealed:
     def refusing(self, refuse: Callable[[], NoReturn]) -> Iterator[None]:
         def authorize(action: int, name: str | None, value: str | None, *_: Any) -> int:
             if not (action == sqlite3.SQLITE_PRAGMA and name in _ASKED and value is None):
-                with contextlib.suppress(OutsideRefused):  # it is noted, and SQLite raises its own error
+                # The guard has recorded the refusal, and SQLite raises its own error.
+                with contextlib.suppress(OutsideRefused):
                     refuse()
                 return sqlite3.SQLITE_DENY
             return sqlite3.SQLITE_OK
 
-        def asking(plain: Any) -> Any:
-            return lambda one, *given, **options: refuse() if id(one) in self._others else plain(one, *given, **options)
+        def asking(original: Any) -> Any:
+            return lambda connection, *arguments, **options: (
+                refuse() if id(connection) in self._others else original(connection, *arguments, **options)
+            )
 
         def backup(source: sqlite3.Connection, target: sqlite3.Connection, **options: Any) -> None:
             if target in self._sqlite:  # SQLite asks neither its authorizer nor its query_only
@@ -77,8 +97,8 @@ class Sealed:
         with replacing() as put, ExitStack() as stack:
             put(probed_sqlite(sqlite3.Connection), "backup", backup)
             for (module, name), methods in _METHODS.items():
-                for method in methods if (kind := getattr(sys.modules.get(module), name, None)) is not None else ():
-                    put(kind, method, asking(getattr(kind, method)))
+                for method in methods if (cls := getattr(sys.modules.get(module), name, None)) is not None else ():
+                    put(cls, method, asking(getattr(cls, method)))
             for connection in self._sqlite:
                 with contextlib.suppress(sqlite3.ProgrammingError):  # it is closed, or only its own thread can use it
                     stack.callback(_release, connection, _set_query_only(connection, 1))  # blobopen asks no authorizer
@@ -87,17 +107,20 @@ class Sealed:
 
 
 def _other_thread(connection: sqlite3.Connection) -> str | None:
-    """Returns the name of the living thread that alone may use an open connection, unless that is this one."""
+    """Returns the name of the live thread to which an open SQLite ``connection`` is restricted, or None if this thread may use
+    it."""
     try:
         connection.total_changes  # noqa: B018  (raises if it is closed)
         connection.getlimit(sqlite3.SQLITE_LIMIT_LENGTH)
     except sqlite3.ProgrammingError as error:
-        return next((one.name for one in threading.enumerate() if f"created in thread id {one.ident} " in str(error)), None)
+        return next(
+            (thread.name for thread in threading.enumerate() if f"created in thread id {thread.ident} " in str(error)), None
+        )
     return None
 
 
 def _set_query_only(connection: sqlite3.Connection, value: int) -> int:
-    """Removes the authorizer, sets the pragma and returns its former value."""
+    """Removes the connection's authorizer, sets ``pragma query_only`` to ``value``, and returns its former value."""
     connection.set_authorizer(None)
     cursor = sqlite3.Cursor(connection)
     former: int = cursor.execute("pragma query_only").fetchall()[0][0]

@@ -1,4 +1,4 @@
-"""Stands in for every HTTP server that has no stand-in of the user's."""
+"""Fakes every HTTP server for which the user has given no stand-in."""
 
 from __future__ import annotations
 
@@ -21,17 +21,20 @@ __all__ = ["Servers", "given_answers"]
 
 _MARK = "bothends_stand_in"
 _ABSENT = re.compile("err|fail|declin|next|more|cursor|page_?token|^detail$", re.IGNORECASE)
-"""Fields that a successful answer on a single page lacks."""
+"""Matches the fields that a successful response without further pages does not have."""
 _HEADER = re.compile(r"\s+([A-Za-z]\w*(?:-\w+)+|(?i:location|etag|link|server|date|expires|allow|vary|age)): ?(\S+)")
-"""A name has a hyphen or is one of HTTP's own, since a body may begin with ``error: ``."""
+"""Matches a header in ``--answer``. Its name must have a hyphen or be a standard one, since a body may begin with ``error:
+``."""
 _ANSWER = re.compile(r"\s*(https?://[^/\s]+)(\S*)(?:\s+([1-5]\d\d)(?=\s|$))?(.*)", re.DOTALL)
 
 
 class Servers:
+    """Creates a fake HTTP server that answers with success, for each host that the checked code calls."""
+
     def __init__(self) -> None:
         self.made: dict[tuple[str, int], Answering] = {}
         self.asked: dict[str, None] = {}
-        """The fields that were made up."""
+        """The names of the response fields that the code asked for, and whose values were made up."""
 
     def find(self, host: str, port: int) -> Answering:
         if (host, port) not in self.made:
@@ -42,7 +45,8 @@ class Servers:
 
     @contextmanager
     def with_every_field(self) -> Iterator[None]:
-        """Makes the decoded default answer have any field that is asked for."""
+        """Patches JSON decoding within the block, so that a fake server's default response has any field that the code asks
+        for."""
         decode = json.JSONDecoder.decode
 
         def decoded(decoder: json.JSONDecoder, text: str, *more: Any, **options: Any) -> Any:
@@ -55,13 +59,14 @@ class Servers:
                 put(copy, "__getitem__", self._making_up(copy.__getitem__))
             yield
 
-    def _making_up(self, plain: Callable[[Any, str], Any]) -> Callable[[Any, str], Any]:
-        """Does the same for the class into which an SDK copies the answer. The SDK itself finds only what is there."""
+    def _making_up(self, original: Callable[[Any, str], Any]) -> Callable[[Any, str], Any]:
+        """Wraps ``__getitem__`` of the class into which an SDK copies a response, so that the user's code finds made-up fields
+        there too. The SDK itself finds only the real ones."""
 
         def get_item(copy: Any, key: str) -> Any:
             if key in copy or _MARK not in copy or not _is_asked_by_user():
-                return plain(copy, key)
-            return _Fields({"id": plain(copy, "id")}, self.asked)[key]
+                return original(copy, key)
+            return _Fields({"id": original(copy, "id")}, self.asked)[key]
 
         return get_item
 
@@ -74,11 +79,11 @@ def _is_asked_by_user() -> bool:
 
 
 class _Given(NamedTuple):
-    """What ``--answer`` says for the paths that begin with ``start``."""
+    """The response that one ``--answer`` option configures for the paths that begin with ``start``."""
 
     start: str
     answer: tuple[int, bytes] | None
-    """None if only headers are given."""
+    """The status and the body, or None if only headers are given."""
     headers: dict[str, str]
 
 
@@ -102,25 +107,30 @@ def given_answers(texts: Sequence[str]) -> list[Answering]:
     return [Answering(server, partial(_answer, answers)) for server, answers in by_server.items()]
 
 
-def _answer(given: Sequence[_Given], verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
-    """Returns the given answer with the longest start of ``path``, or else success, with an id that equal requests share.
-    Headers that are given alone are added to either."""
-    fitting = sorted((one for one in given if path.startswith(one.start)), key=lambda one: (len(one.start), one.answer or ()))
-    more = {name: value for one in fitting if one.answer is None for name, value in one.headers.items()}
-    for one in reversed(fitting):
-        if one.answer is not None:
-            return *one.answer, more | one.headers
+def _answer(configured: Sequence[_Given], verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
+    """Returns a fake server's response to a request: the configured one whose prefix matches most of ``path``, or else success
+    with an id that equal requests share. Headers that were configured without a response are added to either."""
+    fitting = sorted(
+        (option for option in configured if path.startswith(option.start)),
+        key=lambda option: (len(option.start), option.answer or ()),
+    )
+    more = {name: value for option in fitting if option.answer is None for name, value in option.headers.items()}
+    for option in reversed(fitting):
+        if option.answer is not None:
+            return *option.answer, more | option.headers
     id = str(100_000_000 + zlib.crc32(path.encode() + body) % 900_000_000)
     return 200, json.dumps({"id": id, "status": "succeeded", "ok": True, "success": True, _MARK: True}).encode(), more
 
 
 class MadeUpValue(str):
-    """Digits, which pass as an id or as a number, and which have fields and items of their own. Errors show its name."""
+    """The placeholder for a field that a fake HTTP response does not have. It is a string of digits, which passes as an id or a
+    number, and has any field or item itself. Users see the class name in errors."""
 
     __slots__ = ()
 
     def __getattr__(self, name: str) -> MadeUpValue:
-        """Only the user's code finds fields so. Libraries ask for attributes to learn what a value is."""
+        """Returns the placeholder itself for any attribute that the user's code reads. Libraries get AttributeError, since they
+        probe attributes to learn what a value is."""
         if name.startswith("_") or not is_users(sys._getframe(1).f_code.co_filename):
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
         return self
@@ -136,6 +146,9 @@ class MadeUpValue(str):
 
 
 class _Fields(dict[str, Any]):
+    """The decoded JSON of a fake HTTP response. It makes up a value for any missing key, except for those of errors and further
+    pages."""
+
     def __init__(self, given: dict[str, Any], asked: dict[str, None] | None = None) -> None:
         super().__init__(given)
         self._asked = {} if asked is None else asked

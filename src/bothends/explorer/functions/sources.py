@@ -22,19 +22,21 @@ __all__ = ["Sources", "has_class"]
 
 
 def has_class(value: object, module: str, name: str) -> bool:
-    """Returns whether ``value`` is of a library's class, without importing the library or waking a lazy object."""
-    kind = getattr(sys.modules.get(module), name, None)
-    return kind is not None and issubclass(type(value), kind)
+    """Returns whether ``value`` is an instance of ``module.name``, without importing that module or evaluating a lazy
+    object."""
+    cls = getattr(sys.modules.get(module), name, None)
+    return cls is not None and issubclass(type(value), cls)
 
 
 class Sources:
-    """Databases are known by name: the path or URI of SQLite, or the URL of PostgreSQL."""
+    """Detects which database the user's code connects to, and copies it. A database is identified by its SQLite path or URI, or
+    its PostgreSQL URL."""
 
     def __init__(self) -> None:
         self.used: str | None = None
         """The database to which the code has connected first."""
         self.open: dict[str, Any] = {}
-        """A connection to each database in memory."""
+        """An open connection to each in-memory SQLite database, by name."""
         self.drivers: dict[str | None, str] = {}
         """Drivers that psycopg replaces, by the name of their database."""
 
@@ -58,14 +60,15 @@ class Sources:
             return None
         if path:
             return os.path.realpath(os.fsdecode(path))
-        name = next((name for name, one in self.open.items() if one is connection), f"bothends-memory-{id(connection)}")
+        name = next((name for name, known in self.open.items() if known is connection), f"bothends-memory-{id(connection)}")
         self.open[name] = connection
         return name
 
     @contextmanager
     def watched(self, scratch: str, takes_part: Callable[[], bool], stop: Callable[[], Any]) -> Iterator[None]:
-        """Notes the first database other than ``scratch`` to which the code connects, and calls ``stop`` instead."""
-        plain: Any = sqlite3.connect
+        """Intercepts new connections within the block. When the code connects to a database other than ``scratch``, the first
+        such database is recorded and ``stop`` is called instead."""
+        original: Any = sqlite3.connect
 
         def found(name: str) -> None:
             if takes_part():
@@ -78,12 +81,12 @@ class Sources:
                 found(name)
             elif (path := sqlite_file(name)) not in ("", ":memory:") and os.path.realpath(path) != os.path.realpath(scratch):
                 found(os.path.realpath(path))
-            return plain(database, *arguments, **options)
+            return original(database, *arguments, **options)
 
-        def asking(plain: Any) -> Any:
+        def asking(original: Any) -> Any:
             def connect(cls: Any, conninfo: str = "", **options: Any) -> Any:
                 found(_url(conninfo, **{name: value for name, value in options.items() if name not in PSYCOPG_OPTIONS}))
-                return plain(cls, conninfo, **options)
+                return original(cls, conninfo, **options)
 
             return connect
 
@@ -100,7 +103,9 @@ class Sources:
         """Returns the open connections to the database that is used."""
         driver = "psycopg" if self.is_postgresql else "sqlite3"
         return [
-            one for one in gc.get_objects() if has_class(one, driver, "Connection") and _is_same(self.name_of(one), self.used)
+            instance
+            for instance in gc.get_objects()
+            if has_class(instance, driver, "Connection") and _is_same(self.name_of(instance), self.used)
         ]
 
     def read(self, schemas: frozenset[str]) -> Snapshot:
@@ -115,8 +120,10 @@ class Sources:
             snapshot = read(writers[0] if writers else name, schemas)
         else:
             # SQLite has one writer at most, but Python cannot ask which. It is one of those that have ever changed a row.
-            active = [one for one in self._connections() if one.in_transaction or name in self.open]
-            writers = [one for one in active if one.in_transaction and one.total_changes] or active[:1]
+            active = [connection for connection in self._connections() if connection.in_transaction or name in self.open]
+            writers = [connection for connection in active if connection.in_transaction and connection.total_changes] or active[
+                :1
+            ]
             snapshot = read_sqlite(writers[0]) if writers else _read_file(name)
         if len(writers) > 1:
             snapshot.left_out.append(f"the changes of all but one of {len(writers)} open transactions (commit them first)")
@@ -127,9 +134,9 @@ def _read_file(name: str) -> Snapshot:
     is_in_memory = "mode=memory" in name
     if not (is_in_memory or os.path.exists(name)):
         return Snapshot()
-    with closing(sqlite3.connect(name if is_in_memory else f"file:{quote(name)}?mode=ro", uri=True)) as made:
-        made.execute("begin")  # all tables as of one moment
-        return read_sqlite(made)
+    with closing(sqlite3.connect(name if is_in_memory else f"file:{quote(name)}?mode=ro", uri=True)) as connection:
+        connection.execute("begin")  # all tables as of one moment
+        return read_sqlite(connection)
 
 
 def _is_same(first: str | None, second: str | None) -> bool:
@@ -142,13 +149,13 @@ def _url(conninfo: str, **options: Any) -> str:
     """Returns the URL for the arguments of psycopg's ``connect``."""
     from psycopg.conninfo import conninfo_to_dict
 
-    given = {name: str(value) for name, value in conninfo_to_dict(conninfo, **options).items() if value not in (None, "")}
-    user = quote(given.pop("user", ""), safe="")
-    password = quote(given.pop("password", ""), safe="")
-    name = given.pop("dbname", None) or os.environ.get("PGDATABASE") or user
+    params = {name: str(value) for name, value in conninfo_to_dict(conninfo, **options).items() if value not in (None, "")}
+    user = quote(params.pop("user", ""), safe="")
+    password = quote(params.pop("password", ""), safe="")
+    name = params.pop("dbname", None) or os.environ.get("PGDATABASE") or user
     place = ""
-    if not set(given.get("host", "/")) & set("/,:"):
-        place = given.pop("host") + (f":{given.pop('port')}" if "port" in given else "")
+    if not set(params.get("host", "/")) & set("/,:"):
+        place = params.pop("host") + (f":{params.pop('port')}" if "port" in params else "")
     login = f"{user}:{password}@" if password else f"{user}@" if user else ""
-    query = urlencode(given, quote_via=quote)
+    query = urlencode(params, quote_via=quote)
     return f"postgresql://{login}{place}/{quote(name, safe='')}" + (f"?{query}" if query else "")

@@ -40,10 +40,11 @@ def without_programs(notes: list[str]) -> Iterator[None]:
 
 
 def _while_in_place(stand_in: Callable[..., object]) -> Callable[..., object]:
-    """A module that is imported during the start keeps the result, which must later do what ``subprocess`` does."""
+    """Returns a function that calls ``stand_in`` only while it is installed in ``subprocess``. A module that is imported during
+    start-up keeps that function, which must later behave like the real one."""
 
     def choose(*arguments: object, **options: object) -> object:
-        present = getattr(subprocess, stand_in.__name__)
-        return (stand_in if present is choose else present)(*arguments, **options)
+        current = getattr(subprocess, stand_in.__name__)
+        return (stand_in if current is choose else current)(*arguments, **options)
 
     return choose

@@ -22,6 +22,8 @@ __all__ = ["Subscriber"]
 
 
 class Subscriber(Caller):
+    """Delivers sample messages to a FastStream subscriber, as its broker would."""
+
     def __init__(self, handler: Any, samples: list[object]) -> None:
         super().__init__(handler, samples)
         try:
@@ -34,8 +36,8 @@ class Subscriber(Caller):
             raise ConfigError(
                 "this is no subscriber of FastStream 0.6 or 0.7; name a function under @broker.subscriber, or one that it calls"
             ) from error
-        kinds = {kind.__name__ for kind in type(self._subscriber).__mro__}
-        is_fleeting = not kinds.isdisjoint({"ChannelSubscriber", "_ListHandlerMixin", "ListSubscriber", "CoreSubscriber"})
+        class_names = {cls.__name__ for cls in type(self._subscriber).__mro__}
+        is_fleeting = not class_names.isdisjoint({"ChannelSubscriber", "_ListHandlerMixin", "ListSubscriber", "CoreSubscriber"})
         self.acknowledges_first = policy == "ACK_FIRST" or is_fleeting
         self.late_remedy = (
             "read from a stream with a consumer group, since a channel or a list never delivers again"
@@ -63,12 +65,12 @@ class Subscriber(Caller):
         from faststream.response import ensure_response
 
         body = sample.positional[0] if sample.positional else dict(sample.named)
-        plain = body.model_dump(mode="json") if hasattr(body, "model_dump") else json.loads(encode(body))
+        payload = body.model_dump(mode="json") if hasattr(body, "model_dump") else json.loads(encode(body))
         settled: list[str] = []
 
         class Message(StreamMessage[None]):
             async def decode(self) -> Any:
-                return plain
+                return payload
 
             async def ack(self, *_: Any, **__: Any) -> None:
                 acknowledge()
@@ -80,13 +82,13 @@ class Subscriber(Caller):
             async def reject(self, requeue: bool = False, **__: Any) -> None:
                 await self.nack(requeue=requeue)
 
-        given = Message(None, json.dumps(plain).encode(), content_type="application/json", correlation_id=sample.id)
-        known = {"logger": logging.Logger("faststream"), **self._subscriber._outer_config.extra_context, "message": given}
+        message = Message(None, json.dumps(payload).encode(), content_type="application/json", correlation_id=sample.id)
+        known = {"logger": logging.Logger("faststream"), **self._subscriber._outer_config.extra_context, "message": message}
         with ExitStack() as stack:
             for name, value in known.items():
                 stack.enter_context(self._context.scope(name, value))
             try:
-                result = await self.function.call_wrapped(given)
+                result = await self.function.call_wrapped(message)
             except (exceptions.AckMessage, exceptions.SkipMessage):
                 return
             except (exceptions.NackMessage, exceptions.RejectMessage) as answer:

@@ -1,4 +1,5 @@
-"""What the callers of WSGI and of ASGI applications share: the view that a request reaches, and the meaning of its answer."""
+"""The base class for calling WSGI and ASGI applications: it finds the view that a request reaches, and interprets the
+response."""
 
 from __future__ import annotations
 
@@ -32,12 +33,14 @@ _CREDENTIALS = "add a header with credentials to the request, such as Cookie:ses
 
 @dataclass(slots=True)
 class Response:
+    """The parts of an application's HTTP response that the check looks at."""
+
     status: int = 500
     location: str = ""
     start: bytes = b""
     """The beginning of the body."""
     errors: list[BaseException] = field(default_factory=list)
-    """What the framework has caught."""
+    """The exceptions that the framework caught while it handled the request."""
 
     def begin(self, status: int, headers: Iterable[tuple[str, str]]) -> None:
         self.status = status
@@ -48,32 +51,33 @@ class Response:
 
 
 class WebCaller(Caller):
-    """``code`` is ``app`` itself, or one of its views."""
+    """Base class of the callers that send sample requests to a web application. ``code`` is the check's target: ``app`` itself,
+    or one of its views."""
 
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
         super().__init__(code, samples, "app" if code is app and not inspect.isfunction(app) else "")
         self.app = app
         self.reached: dict[Any, None] = {}
-        """The views to which the requests have led, if the framework tells."""
+        """The views to which the requests have led, if the framework reports that."""
         self._redirect = ""
         parts = [] if app is django_application else list(parts_of(app).values())
-        self.is_django = not parts or any(has_class(one, "django.core.handlers.base", "BaseHandler") for one in parts)
-        self._roots = [root for one in parts for root in _roots_in(one)]
+        self.is_django = not parts or any(has_class(part, "django.core.handlers.base", "BaseHandler") for part in parts)
+        self._roots = [root for part in parts for root in _roots_in(part)]
         if self.is_django:
             from django.urls import get_resolver
 
             get_resolver().url_patterns  # noqa: B018  (imports the views, whose memory must be known from the start)
             self._roots.append(sys.modules.get(str(get_resolver().urlconf_name)))
-        elif any(isinstance(one, Request) and one.user for one in samples):
+        elif any(isinstance(sample, Request) and sample.user for sample in samples):
             self.notes.append(f"--user is for Django; {_CREDENTIALS}")
 
     @cached_property
     def written(self) -> Any:
         if self.function is self.app:
             return self.app
-        found = super().written
-        held = [] if inspect.isroutine(found) or inspect.isclass(found) else functions_in(found)  # Litestar's handlers
-        return inspect.unwrap(held[0]) if held else found
+        function = super().written
+        held = [] if inspect.isroutine(function) or inspect.isclass(function) else functions_in(function)  # Litestar's handlers
+        return inspect.unwrap(held[0]) if held else function
 
     @property
     def where(self) -> Where | None:
@@ -82,8 +86,8 @@ class WebCaller(Caller):
 
     @property
     def modules(self) -> list[str]:
-        own = [one.__name__ if inspect.ismodule(one) else getattr(one, "__module__", "") for one in self._roots]
-        return [*super().modules, *(name for name in dict.fromkeys(own) if _is_users_module(name))]
+        names = [root.__name__ if inspect.ismodule(root) else getattr(root, "__module__", "") for root in self._roots]
+        return [*super().modules, *(name for name in dict.fromkeys(names) if _is_users_module(name))]
 
     @cached_property
     def entry(self) -> Entry:
@@ -99,8 +103,10 @@ class WebCaller(Caller):
             is_turned_away = self.is_django and self._redirect and not self.reached
             return self._never_reach("a view") if is_turned_away else None
         views = [*map(_written_view, self.reached)]
-        names = [getattr(one, "__qualname__", "<") for one in views]
-        is_other = not any(one in (*views, *self.reached) for one in (self.written, self.function, class_of(self.function)))
+        names = [getattr(view, "__qualname__", "<") for view in views]
+        is_other = not any(
+            target in (*views, *self.reached) for target in (self.written, self.function, class_of(self.function))
+        )
         if views and is_other and not any("<" in name or name == self.name for name in names):
             if self.entry.is_awaited or inspect.isclass(self.written):
                 return Obstacle(f"the requests lead to {', '.join(names)}, not to {self.name}", "correct the name or the path")
@@ -121,7 +127,8 @@ class WebCaller(Caller):
 
     @contextmanager
     def answering(self, request: Request) -> Iterator[Response]:
-        """Gives a response to fill in. Raises the application's error, or Rejected, unless the request has succeeded."""
+        """Surrounds one request, and yields a response object to fill in. Afterwards it raises the application's error, or
+        Rejected, unless the request succeeded."""
         response = Response()
 
         def note_error(*_: object, **__: object) -> None:
@@ -148,13 +155,17 @@ class WebCaller(Caller):
         return response.status < 400 and not self._leads_to_login(request, response)
 
     def _leads_to_login(self, request: Request, response: Response) -> bool:
-        """A login page is told where to return to. So are other pages, to which a view leads after its work."""
+        """Returns whether ``response`` redirects to a login page.
+
+        Such a redirect has the request's path in its ``next`` parameter. So may a redirect that a view makes after its work, so
+        that only counts if the view was not entered.
+        """
         if self.is_django and response.location.startswith(f"{sys.modules['django.conf'].settings.LOGIN_URL}?"):
             return True
         if self.function is not self.app and not self.entry.is_awaited:
             return False
         returns = parse_qs(response.location.partition("?")[2]).get("next", ())
-        return unquote(request.path.partition("?")[0]) in (unquote(urlsplit(one).path) for one in returns)
+        return unquote(request.path.partition("?")[0]) in (unquote(urlsplit(url).path) for url in returns)
 
 
 def _written_view(view: Any) -> Any:
@@ -166,7 +177,8 @@ def _is_users_module(name: object) -> bool:
 
 
 def _roots_in(part: Any) -> list[object]:
-    """Returns what a part of an application holds of the user's memory. What the framework builds for itself is none."""
+    """Returns the objects in one ``part`` of a web application that hold the user's data, and are reset after a crash. What the
+    framework builds for itself is left out."""
     if has_class(part, "starlette.applications", "Starlette"):
         return [getattr(part, "dependency_overrides", None), vars(part.state)["_state"]]
     is_own = is_users_function(part) or (callable(part) and _is_users_module(type(part).__module__))

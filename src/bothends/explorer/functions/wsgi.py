@@ -69,5 +69,5 @@ class WsgiCaller(WebCaller):
 
 
 def _as_latin(text: str) -> str:
-    """Returns the bytes of a text as WSGI passes them."""
+    """Returns the UTF-8 bytes of ``text`` as a Latin-1 string, which is how WSGI passes them."""
     return text.encode().decode("latin-1")

@@ -39,7 +39,7 @@ _STATUS_OF = {
 
 
 class Rejected(Exception):
-    """Stands for an answer with an error's status."""
+    """Raised if the checked code answers with an HTTP error status."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(f"status {status} {text}".strip())
@@ -47,11 +47,12 @@ class Rejected(Exception):
 
 
 def _status_of(error: BaseException) -> int:
-    """Returns the status with which a web framework answers an error, also one that a view's helper raises."""
+    """Returns the HTTP status with which a web framework would answer ``error``, also if a view's helper raises it. The default
+    is 500."""
     if isinstance(error, Rejected):
         return error.status
-    for kind in type(error).__mro__:
-        name = f"{kind.__module__}.{kind.__name__}"
+    for cls in type(error).__mro__:
+        name = f"{cls.__module__}.{cls.__name__}"
         if name in _STATUS_OF:
             return _STATUS_OF[name]
         if attribute := _STATUS_IN.get(name):
@@ -60,7 +61,7 @@ def _status_of(error: BaseException) -> int:
 
 
 class Obstacle(NamedTuple):
-    """What has kept the calls from the code that they were meant for."""
+    """The reason why the sample calls never reached the code to check, and how to fix that."""
 
     text: str
     remedy: str
@@ -68,39 +69,39 @@ class Obstacle(NamedTuple):
 
 @dataclass
 class OwnCode:
-    """The function of ``calls=`` or ``loop=``, and the messages that reach it without an outbox. Subclasses call it as a
-    framework does."""
+    """User code that no worker runs: the function of ``calls=`` or ``loop=``, with the messages that reach it without an
+    outbox. Subclasses call it as a framework does."""
 
     function: Any
     is_loop: bool = False
     messages: list[object] = field(default_factory=list)
     is_plain: bool = False
-    """Whether it is checked without a Service, so that remedies must do without one."""
+    """Whether the code is checked without a Service, so that remedies must do without one."""
     acknowledges_first: bool = False
     late_remedy: str = ""
-    """How its framework is made to acknowledge after the work."""
+    """Advice on how to make the code's framework acknowledge only after the work."""
     may_be_periodic: bool = False
-    """Whether it is a task without arguments."""
+    """Whether the code is a task without arguments, which a schedule may start."""
 
     def invoke(self, message: Any, acknowledge: Callable[[], None]) -> object:
-        """Calls the function with one message, and returns a coroutine if that is still to be awaited. Calls ``acknowledge``
-        if the sender gets its answer before the end."""
+        """Calls the function with one message, and returns a coroutine if that is still to be awaited. Subclasses call
+        ``acknowledge`` if the sender gets its answer before the function ends."""
         return self.function(copy.deepcopy(message))
 
     def in_context(self, function: Callable[[], object]) -> Callable[[], object]:
-        """Returns other code of the user's, made to run in the context that the calls have."""
+        """Wraps another ``function`` of the user's, so that it runs in the same context as the checked calls."""
         return function
 
     def label(self, number: int) -> str:
         return f"message #{number}"
 
     def obstacle(self, *, has_failed: bool) -> Obstacle | None:
-        """Returns why the messages have not led to this code, if they have not. ``has_failed`` says that an error or a
-        refusal explains that already."""
+        """Returns why the messages never reached this code, or None if they did. ``has_failed`` says that an error or a refusal
+        already explains that."""
         return None
 
     def forget(self) -> None:
-        """Drops what the framework keeps for one process."""
+        """Drops the state that the framework keeps per process, because the simulated process has ended."""
 
     @classmethod
     def of(cls, calls: Callable[..., object] | None, loop: Callable[..., object] | None) -> OwnCode | None:
@@ -130,16 +131,20 @@ class OwnCode:
         return defined_at(self.written)
 
     def take(self, given: Sequence[object]) -> list[object]:
-        """Keeps the messages of a case, and returns those that the relay must publish: a loop's declared events."""
+        """Stores the messages that a case has ``given`` for direct delivery. Returns those that the relay must publish instead:
+        the declared events of a loop."""
         events: list[object] = []
-        for one in given:
-            is_event = self.is_loop and (isinstance(one, tuple) or find_event_type(type(one)) is not None)
-            (events if is_event else self.messages).append(one)
+        for item in given:
+            is_event = self.is_loop and (isinstance(item, tuple) or find_event_type(type(item)) is not None)
+            if is_event:
+                events.append(item)
+            else:
+                self.messages.append(item)
         return events
 
 
 class OwnRun(ABC):
-    """The common part of calls and loops in one run."""
+    """Base class of the runners that deliver messages to the user's own function or consumer loop during one run."""
 
     def __init__(self, code: OwnCode, scene: Scene, changed: Callable[[], Sequence[str]]) -> None:
         self.code = code
@@ -148,7 +153,7 @@ class OwnRun(ABC):
         self._changed = changed
         self.is_running = False
         self.unsent: deque[Callable[[], None]] = deque()
-        """Sends the records that a Kafka Producer has in memory."""
+        """A function for each record that a Kafka Producer has buffered. Calling it sends the record."""
         self.reports: deque[Callable[[], None]] = deque()
         """Delivery callbacks that wait for the Producer's ``poll`` or ``flush``."""
         self.produced: dict[tuple[object, ...], None] = {}
@@ -161,7 +166,8 @@ class OwnRun(ABC):
         """Gives the code the messages that wait. Returns whether there were any. Raises Crash and Runaway."""
 
     def call(self, do: Callable[[], object]) -> BaseException | None:
-        """Runs the user's code, and returns its error."""
+        """Calls ``do``, which runs the user's code, under the guard. Returns the error that it raised, or None. Raises Crash
+        and EndlessRun."""
         recording = self.recording
         was_running = self.is_running
         recording.handler = self.code.where
@@ -187,7 +193,8 @@ class OwnRun(ABC):
         return error
 
     def arrive(self, kind: Kind, name: str) -> Fault | None:
-        """Records a boundary of the message ``name`` at which nothing durable happens."""
+        """Records a non-durable step of the message ``name``, such as receiving it, and returns the fault that is planned
+        there."""
         self.recording.message = name
         fault = self.recording.arrive(kind, name, users=self.is_running)
         if fault is Fault.CRASH_AFTER:
@@ -195,7 +202,8 @@ class OwnRun(ABC):
         return fault
 
     def count(self, name: str) -> None:
-        """Counts a delivery, and lets time pass. Retries back off, so that a lock with a time limit expires."""
+        """Counts a delivery of the message ``name``, and advances the clock. Retries back off, so that a lock with a time limit
+        expires. Raises EndlessRun after ``DELIVERIES_MAX`` deliveries."""
         self._deliveries[name] += 1
         self.scene.clock.forward(DELIVERING_S + (2.0 ** self._deliveries[name] if self._deliveries[name] > 3 else 0.0))
         if self._deliveries[name] > DELIVERIES_MAX:
@@ -227,7 +235,8 @@ class _Waiting:
 
 
 class Calls(OwnRun):
-    """Calls a function as a task queue or a webhook's sender does: again and again, until it has returned."""
+    """Delivers messages to a function as a task queue or a webhook's sender does: again and again, until the function has
+    returned."""
 
     def __init__(self, code: OwnCode, scene: Scene, changed: Callable[[], Sequence[str]]) -> None:
         super().__init__(code, scene, changed)
@@ -240,53 +249,53 @@ class Calls(OwnRun):
         return moved
 
     def prefer(self, name: str) -> None:
-        """Makes that message the next one."""
-        self._waiting = deque(sorted(self._waiting, key=lambda one: one.name != name))
+        """Moves the message ``name`` to the front of the queue."""
+        self._waiting = deque(sorted(self._waiting, key=lambda call: call.name != name))
 
     def deliver_beside(self, name: str) -> None:
-        """Makes a call while another one is in the middle."""
+        """Delivers the message ``name`` as a second, concurrent call, while the first call is still in progress."""
         if name.startswith(COPY):
             labels = [self.code.label(number) for number in range(1, len(self.code.messages) + 1)]
             self._waiting.append(_Waiting(name, self.code.messages[labels.index(name.removeprefix(COPY))]))
         self.recording.consumer = self.code.name
-        self._deliver(next((one for one in self._waiting if one.name == name), None) or self.recording.give_up())
+        self._deliver(next((call for call in self._waiting if call.name == name), None) or self.recording.give_up())
 
-    def _deliver(self, one: _Waiting) -> None:
+    def _deliver(self, pending: _Waiting) -> None:
         recording, code = self.recording, self.code
-        self.count(one.name)
-        fault = self.arrive(Kind.RECEIVE, one.name)
+        self.count(pending.name)
+        fault = self.arrive(Kind.RECEIVE, pending.name)
         if fault is Fault.REORDER:
             self._waiting.rotate(-1)
             return
         if fault is not None:
-            self._waiting.insert(1 if fault is Fault.DUPLICATE else len(self._waiting), _Waiting(one.name, one.message))
+            self._waiting.insert(1 if fault is Fault.DUPLICATE else len(self._waiting), _Waiting(pending.name, pending.message))
         is_answered = False
 
         def acknowledge() -> None:
             nonlocal is_answered
             if not is_answered:
                 is_answered = True
-                self._acknowledge(one)
+                self._acknowledge(pending)
 
         if code.acknowledges_first:
             acknowledge()
-        error = self.call(lambda: code.invoke(one.message, acknowledge))
+        error = self.call(lambda: code.invoke(pending.message, acknowledge))
         if error is None:
-            recording.accepted.add(one.name.removeprefix(COPY))
-        is_final = error is None or self._is_final(one, error)
+            recording.accepted.add(pending.name.removeprefix(COPY))
+        is_final = error is None or self._is_final(pending, error)
         recording.take_turns(to_the_end=True)
         if is_final:
             acknowledge()
             self.send()
-        elif code.acknowledges_first and one not in self._waiting:  # the error is logged, and a person starts it again
-            self._waiting.appendleft(one)
+        elif code.acknowledges_first and pending not in self._waiting:  # the error is logged, and a person starts it again
+            self._waiting.appendleft(pending)
 
-    def _is_final(self, one: _Waiting, error: BaseException) -> bool:
-        """Records an error, and returns whether the sender gives up. It tries once more after a rejection that a fault may
-        have caused."""
+    def _is_final(self, pending: _Waiting, error: BaseException) -> bool:
+        """Records the ``error`` of a call, and returns whether the sender gives up. It tries once more after a rejection that a
+        fault may have caused."""
         recording = self.recording
         if _status_of(error) < 500:
-            is_final, one.was_rejected = one.was_rejected or not recording.applied, True
+            is_final, pending.was_rejected = pending.was_rejected or not recording.applied, True
             recording.note("outcome", f"refused: {error}")
             return is_final
         if isinstance(error, Permanent | PayloadConflict):
@@ -295,9 +304,9 @@ class Calls(OwnRun):
         recording.note_error(error)
         return False
 
-    def _acknowledge(self, one: _Waiting) -> None:
-        fault = self.recording.arrive(Kind.ACK, one.name, durable=True)
+    def _acknowledge(self, pending: _Waiting) -> None:
+        fault = self.recording.arrive(Kind.ACK, pending.name, durable=True)
         if fault is not Fault.LOST_ACK:
-            self._waiting.remove(one)
+            self._waiting.remove(pending)
         if fault is Fault.CRASH_AFTER:
             self.recording.die()

@@ -36,9 +36,10 @@ def standing_in(
     guard: OutsideGuard,
     current: Callable[[], OwnRun | None],
 ) -> Iterator[None]:
-    """Replaces both classes, and Producers in globals, until the end of the block. ``guard`` must be ready.
+    """Replaces confluent-kafka's ``Producer`` and (for a loop) ``Consumer`` by fakes within the block, also Producers that
+    global variables hold. ``guard`` must be ready.
 
-    Raises ConfigError if a loop's module has made its Consumer already, since its settings cannot be read.
+    Raises ConfigError if a loop's module has already created its Consumer, since its settings cannot be read.
     """
 
     def running() -> OwnRun:
@@ -55,17 +56,20 @@ def standing_in(
     with replacing() as put:
         for module in (confluent_kafka, *modules):
             for name, value in list(vars(module).items()):
-                made = type(opened_client(value)).__name__
+                class_name = type(opened_client(value)).__name__
                 if id(value) in classes:
                     put(module, name, classes[id(value)])
-                elif made == "Producer":
+                elif class_name == "Producer":
                     put(module, name, producer())
-                elif made == "Consumer" and code.is_loop:
+                elif class_name == "Consumer" and code.is_loop:
                     raise ConfigError(f"{module.__name__}.{name} is a Consumer that is made at import; make it in {code.name}")
         yield
 
 
 class _Client:
+    """Base class of the fake Kafka consumer and producer. A call of a method that is not simulated is reported, and ends the
+    run."""
+
     _running: Callable[[], Any]
 
     def __enter__(self) -> Self:
@@ -111,8 +115,8 @@ class _Consumer(_Client):
         self._commit_by_itself(" (the timer)")
         loop.send()
         messages: list[Message] = []
-        while len(messages) < num_messages and (found := loop.next()) is not None:
-            topic, offset, entry = found
+        while len(messages) < num_messages and (delivered := loop.next()) is not None:
+            topic, offset, entry = delivered
             messages.append(
                 Message(
                     topic=topic,
@@ -136,11 +140,11 @@ class _Consumer(_Client):
         self._store(_offsets(message, offsets))
 
     def commit(self, message: Any = None, offsets: Sequence[Any] = (), asynchronous: bool = True) -> Any:
-        given = _offsets(message, offsets)
-        if not given:
-            given, self._stored = self._stored, {}
-        self._loop.commit(given)
-        return None if asynchronous else [TopicPartition(topic, 0, offset) for topic, offset in given.items()]
+        positions = _offsets(message, offsets)
+        if not positions:
+            positions, self._stored = self._stored, {}
+        self._loop.commit(positions)
+        return None if asynchronous else [TopicPartition(topic, 0, offset) for topic, offset in positions.items()]
 
     def seek(self, partition: Any) -> None:
         if partition.offset < 0:
@@ -166,7 +170,11 @@ class _Consumer(_Client):
 
 
 def _offsets(message: Any, offsets: Sequence[Any]) -> dict[str, int]:
-    return {one.topic: one.offset for one in offsets} if message is None else {message.topic(): message.offset() + 1}
+    return (
+        {partition.topic: partition.offset for partition in offsets}
+        if message is None
+        else {message.topic(): message.offset() + 1}
+    )
 
 
 class _Producer(_Client):
@@ -204,7 +212,8 @@ class _Producer(_Client):
 
 
 def _send(run: OwnRun, topic: str, key: bytes | None, value: bytes | None, callback: Any) -> None:
-    """Sends a record. An error reaches only its callback: ``flush`` does not raise."""
+    """Simulates sending one Kafka record, with the fault that is planned there. An error reaches only the delivery callback:
+    ``flush`` does not raise."""
     fault = run.recording.arrive(Kind.PUBLISH, f"a record to {topic}", users=True, durable=True)
     if fault is not Fault.FAILS:
         run.produced[topic, key, value] = None

@@ -1,4 +1,5 @@
-"""Runs a consumer loop of the user's, and plays Kafka's part: a log with one partition per topic, and the group's offsets."""
+"""Runs a consumer loop of the user's, and simulates Kafka for it: a log with one partition per topic, and the group's
+offsets."""
 
 from __future__ import annotations
 
@@ -25,11 +26,11 @@ _CAUGHT_MAX = 3
 
 
 class Idle(BaseException):
-    """Ends a loop that has read all messages."""
+    """Raised from ``poll`` to end a consumer loop that has read all messages."""
 
 
 class Entry(NamedTuple):
-    """One record of the log. Copies have the same ``name``."""
+    """One record of the simulated Kafka log. Duplicates have the same ``name``."""
 
     name: str
     key: bytes | None
@@ -43,7 +44,8 @@ class Entry(NamedTuple):
 
 
 class Loop(OwnRun):
-    """Starts the loop, and starts it again whenever it stops before the end of the log, as a supervisor would."""
+    """Runs the user's Kafka consumer loop, and restarts it whenever it stops before the end of the log, as a supervisor
+    would."""
 
     def __init__(self, code: OwnCode, scene: Scene, changed: Callable[[], Sequence[str]], broker: ExploredBroker) -> None:
         super().__init__(code, scene, changed)
@@ -88,7 +90,8 @@ class Loop(OwnRun):
                     sys.settrace(tracer)
 
     def subscribe(self, topics: Sequence[str]) -> None:
-        """Begins at the committed offsets. The case's plain messages are in the first topic."""
+        """Subscribes the loop to ``topics`` at the committed offsets. The case's plain messages are put into the first
+        topic."""
         if topics and not self._log:
             self._log[topics[0]] = [
                 Entry(f"message #{number}", None, _value(message)) for number, message in enumerate(self.code.messages, 1)
@@ -100,8 +103,8 @@ class Loop(OwnRun):
         for topic in self.positions:
             records = self._broker.records(topic) if topic in self._broker.log.topics() else []
             self._log.setdefault(topic, []).extend(
-                Entry(name_of(self.recording, one), one.key, one.value, one.headers)
-                for one in records[self._taken.get(topic, 0) :]
+                Entry(name_of(self.recording, record), record.key, record.value, record.headers)
+                for record in records[self._taken.get(topic, 0) :]
             )
             self._taken[topic] = len(records)
 
@@ -126,7 +129,7 @@ class Loop(OwnRun):
         return topic, offset, entry
 
     def wait(self) -> None:
-        """Lets the time of an empty poll pass."""
+        """Counts an empty poll, and advances the simulated clock by its duration."""
         self._empty += 1
         self.scene.clock.forward(EMPTY_S)
 

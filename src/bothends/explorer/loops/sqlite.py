@@ -1,4 +1,5 @@
-"""Leads a loop's own SQLite connections to a scratch file, and ends them when its process ends."""
+"""Redirects the SQLite connections of the user's own loop or function to a scratch file, and closes them when its process
+ends."""
 
 from __future__ import annotations
 
@@ -25,7 +26,8 @@ _END_S = 1.0
 
 
 class OwnSqlite:
-    """Makes connections to the databases ``names`` go to ``url`` instead. Raises ConfigError if such a file is open."""
+    """Redirects connections to the SQLite databases ``names`` to the scratch database ``url``. Raises ConfigError if one of
+    those files is already open."""
 
     def __init__(self, names: Iterable[str], url: str, scene: Scene, open_before: Sequence[str]) -> None:
         self._files = set(map(_path, names))
@@ -43,16 +45,16 @@ class OwnSqlite:
 
     @contextmanager
     def installed(self) -> Iterator[None]:
-        plain: Any = sqlite3.connect
+        original: Any = sqlite3.connect
 
         def connect(database: Any, *arguments: Any, **options: Any) -> Any:
             if _path(os.fsdecode(database)) in self._files:
                 database, options["uri"] = location(self._url), True
             if len(arguments) < 4:
                 options["check_same_thread"] = False  # after a crash, the explorer's thread rolls it back
-            made = plain(database, *arguments, **options)
-            sqlite3.Connection.execute(made, "pragma synchronous = off")
-            return made
+            connection = original(database, *arguments, **options)
+            sqlite3.Connection.execute(connection, "pragma synchronous = off")
+            return connection
 
         with replacing() as put, ExitStack() as stack:
             put(sqlite3, "connect", connect)
@@ -70,9 +72,9 @@ class OwnSqlite:
                 stack.callback(event.remove, Pool, "connect", self._on_pool)
             yield
 
-    def _keeping(self, plain: Any) -> Any:
+    def _keeping(self, original: Any) -> Any:
         def connect(*arguments: Any, **options: Any) -> Any:
-            self._threaded.append(plain(*arguments, **options))
+            self._threaded.append(original(*arguments, **options))
             return self._threaded[-1]
 
         return connect
@@ -82,7 +84,8 @@ class OwnSqlite:
             self._records.append(record)
 
     def drop(self) -> None:
-        """Empties pools and ends threads. The connections must have been rolled back."""
+        """Empties SQLAlchemy's pools, and ends the threads of aiosqlite connections. The connections must have been rolled
+        back."""
         while self._records:
             self._records.pop().dbapi_connection = None  # SQLAlchemy connects again at the next use
         while self._threaded:
@@ -103,4 +106,4 @@ def _path(database: str) -> str:
 
 def _with_context(execute: Any) -> Any:
     """Lets aiosqlite's thread see the caller's context variables, such as ``SETTING_UP``."""
-    return lambda connection, *given, **options: execute(connection, copy_context().run, *given, **options)
+    return lambda connection, *arguments, **options: execute(connection, copy_context().run, *arguments, **options)

@@ -39,6 +39,8 @@ class Kind(enum.Enum):
 
 
 class Fault(enum.Enum):
+    """A failure that the checker can inject at a boundary of a run."""
+
     CRASH_BEFORE = "crash before"
     CRASH_AFTER = "crash after"
     FAILS = "fails"
@@ -61,11 +63,11 @@ class Fault(enum.Enum):
     LATE = "late run"
     MISSED = "missed run"
     FIRES_FIRST = "late, so that timers fire first"
-    """The message comes just after the timers have fired that its handler cancels or sets."""
+    """The message is delayed until just after the timers that its handler cancels or sets have fired."""
 
     @property
     def is_failure(self) -> bool:
-        """Whether the action has no effect, and ends with an error."""
+        """Whether this fault makes the action end with an error, without taking effect."""
         return self in (Fault.FAILS, Fault.STATUS_503, Fault.TIMES_OUT)
 
     @property
@@ -101,7 +103,8 @@ class Crash(BaseException):
 
 @dataclass(frozen=True, slots=True)
 class Boundary:
-    """One boundary of one run. ``number`` counts from 0 over all processes."""
+    """One recorded action of a run at which a fault can be injected, such as a statement, a delivery or an outside call.
+    ``number`` counts from 0 over all processes."""
 
     number: int
     kind: Kind
@@ -117,14 +120,14 @@ class Boundary:
     """Whether the action has an effect that a crash does not undo."""
     where: Where | None = None
     detail: Mapping[str, str] = field(default_factory=dict)
-    """Always empty; releases have offered it."""
+    """Always empty. It is kept because earlier releases exposed it."""
     call: OutsideCall | None = None
     on_commit: bool = False
-    """Whether the user's code causes it after the handler has returned."""
+    """Whether the user's code causes the action after the handler has returned."""
     beside: bool = False
     """Whether the second of two simultaneous messages causes the action."""
     connection: int = field(default=0, compare=False, repr=False)
-    """Tells apart the connections that the user's code opens to PostgreSQL, whose transactions may overlap. Else 0."""
+    """Distinguishes the connections that the user's code opens to PostgreSQL, whose transactions may overlap. Otherwise 0."""
 
 
 Plan = Mapping[int, Fault]

@@ -20,24 +20,24 @@ PAGE = 1_000
 
 
 class ExploredLog(MemoryLog):
-    """The broker's log for one run. Each run gets a new one."""
+    """The in-memory broker log of one run. It records each publish, and injects the fault that is planned there."""
 
     def __init__(self, recording: Recording) -> None:
         super().__init__()
         self.recording = recording
 
     def copy(self, recording: Recording) -> ExploredLog:
-        """Copies the records for another run, without consumer groups."""
-        made = ExploredLog(recording)
+        """Returns a copy of this log for another run, with the records but without consumer groups."""
+        log = ExploredLog(recording)
         for name, topic in self._topics.items():
-            made.create(name, len(topic.records))
-            twin = made._topics[name]
-            twin.records = [list(r) for r in topic.records]
-            twin.low = list(topic.low)
-            twin.turn = topic.turn
-            twin.about = topic.about
-        made._count, made._version = self._count, self._version
-        return made
+            log.create(name, len(topic.records))
+            copied_topic = log._topics[name]
+            copied_topic.records = [list(r) for r in topic.records]
+            copied_topic.low = list(topic.low)
+            copied_topic.turn = topic.turn
+            copied_topic.about = topic.about
+        log._count, log._version = self._count, self._version
+        return log
 
     def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
         names = ", ".join(
@@ -87,7 +87,7 @@ class ExploredBroker(LogBroker):
 
     def records(self, topic: str) -> list[Record]:
         """Returns all records of a topic with one partition."""
-        found: list[Record] = []
-        while page := self.read(topic, partition=0, offset=len(found), max_records=PAGE):
-            found += page
-        return found
+        records: list[Record] = []
+        while page := self.read(topic, partition=0, offset=len(records), max_records=PAGE):
+            records += page
+        return records

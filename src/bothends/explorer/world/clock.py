@@ -37,7 +37,7 @@ _BOOT_S = 1_000_000.0
 _READING_S = 1e-6
 """Seconds by which each reading moves the clock, so that two readings differ."""
 _OTHER_READING_S = 7e-6
-"""The same in a run that reveals which values vary, since a measured duration is one."""
+"""The value of ``_READING_S`` in a run that reveals which values vary. It differs so that measured durations vary too."""
 _EPOCH_JULIAN = 2440587.5
 _IDLE_S = 1.0
 """Real seconds after which an event loop is taken to wait for its timers alone, and not for a thread."""
@@ -46,7 +46,7 @@ _LOGS = ("bothends", "sqlalchemy.pool")
 
 
 class Clock:
-    """The Unix time of one run. Only ``forward`` and each reading move it."""
+    """The simulated clock of one run, in Unix time. It moves only by ``forward``, and by a tiny step with each reading."""
 
     def __init__(self, start_s: float = EPOCH_S) -> None:
         self._start_s = start_s
@@ -80,7 +80,7 @@ class Clock:
         return self._passed_s
 
     def days(self) -> tuple[date, date]:
-        """Returns the day on which the run began, and today."""
+        """Returns the simulated date on which the run began, and the current one."""
         return datetime.fromtimestamp(self._start_s, UTC).date(), datetime.fromtimestamp(self.peek_s(), UTC).date()
 
     def restart(self, start_s: float, passed_s: float = 0.0, *, is_noise: bool = False) -> None:
@@ -143,8 +143,8 @@ def installed(
         ids._start_afresh()
         yield
     finally:
-        for one in reversed(undo):
-            one()
+        for restore in reversed(undo):
+            restore()
         undo.clear()
         random.setstate(state)
         for log, level in levels.items():
@@ -154,7 +154,8 @@ def installed(
 
 
 class IdleSelector(selectors.DefaultSelector):
-    """Moves the clock while an event loop waits for nothing but a timer, which would else never be due."""
+    """An event loop selector that advances the simulated clock while the loop waits for nothing but a timer, which would
+    otherwise never be due."""
 
     def __init__(self, clock: Clock) -> None:
         super().__init__()
@@ -178,12 +179,14 @@ def _install_sleep(
     takes_part: Callable[[], bool],
     pause: Callable[[], None],
 ) -> None:
-    plain = asyncio.sleep
-    sleeps = Sleeps(lambda: plain(0), lambda: clock.passed_s, clock.forward)
+    original_sleep = asyncio.sleep
+    sleeps = Sleeps(lambda: original_sleep(0), lambda: clock.passed_s, clock.forward)
 
     async def sleep(delay: float, result: Any = None) -> Any:
         if not takes_part():
-            return await (plain if asyncio.sleep is sleep else asyncio.sleep)(delay, result)  # that of a later exploration
+            return await (original_sleep if asyncio.sleep is sleep else asyncio.sleep)(
+                delay, result
+            )  # that of a later exploration
         if is_users(sys._getframe(1).f_code.co_filename):
             pause()
         await sleeps.sleep(delay)
@@ -191,7 +194,7 @@ def _install_sleep(
 
     for module in (asyncio, asyncio.tasks, *modules):
         for name, value in list(vars(module).items()):
-            if value is plain:
+            if value is original_sleep:
                 put(module, name, sleep)
 
 
@@ -199,8 +202,8 @@ def _install_datetime(clock: Clock, modules: Iterable[ModuleType], put: Callable
     """Gives the user's modules ``datetime`` classes that use the clock, since ``datetime`` itself cannot be changed."""
     moment = _datetime_class(clock)
     day = _date_class(clock)
-    lent = ModuleType("datetime")
-    lent.__dict__.update(vars(datetime_module), datetime=moment, date=day)
+    patched_module = ModuleType("datetime")
+    patched_module.__dict__.update(vars(datetime_module), datetime=moment, date=day)
     for module in (*modules, *filter(None, [sys.modules.get("django.utils.timezone")])):
         for name, value in list(vars(module).items()):
             if value is datetime:
@@ -208,7 +211,7 @@ def _install_datetime(clock: Clock, modules: Iterable[ModuleType], put: Callable
             elif value is date:
                 put(module, name, day)
             elif value is datetime_module:
-                put(module, name, lent)
+                put(module, name, patched_module)
 
 
 class _AsDatetime(type):
@@ -222,8 +225,8 @@ class _AsDate(type):
 
 
 def _datetime_class(clock: Clock) -> type[datetime]:
-    class Lent(datetime, metaclass=_AsDatetime):
-        """Makes ordinary ``datetime`` objects."""
+    class SimulatedDatetime(datetime, metaclass=_AsDatetime):
+        """A ``datetime`` class that reads the simulated clock. It creates ordinary ``datetime`` objects."""
 
         def __new__(cls, *arguments: Any, **options: Any) -> Any:
             return datetime(*arguments, **options)
@@ -241,12 +244,12 @@ def _datetime_class(clock: Clock) -> type[datetime]:
             return datetime.fromtimestamp(clock.now_s())
 
     for name in ("fromtimestamp", "fromisoformat", "strptime", "combine", "fromordinal", "utcfromtimestamp"):
-        setattr(Lent, name, staticmethod(getattr(datetime, name)))
-    return Lent
+        setattr(SimulatedDatetime, name, staticmethod(getattr(datetime, name)))
+    return SimulatedDatetime
 
 
 def _date_class(clock: Clock) -> type[date]:
-    class Lent(date, metaclass=_AsDate):
+    class SimulatedDate(date, metaclass=_AsDate):
         def __new__(cls, *arguments: Any, **options: Any) -> Any:
             return date(*arguments, **options)
 
@@ -255,8 +258,8 @@ def _date_class(clock: Clock) -> type[date]:
             return datetime.fromtimestamp(clock.now_s()).date()
 
     for name in ("fromtimestamp", "fromisoformat", "fromordinal", "fromisocalendar"):
-        setattr(Lent, name, staticmethod(getattr(date, name)))
-    return Lent
+        setattr(SimulatedDate, name, staticmethod(getattr(date, name)))
+    return SimulatedDate
 
 
 # SQLite
@@ -276,12 +279,12 @@ def lend_to_sqlite(driver: sqlite3.Connection, clock: Clock) -> None:
 
     driver.create_function("julianday", -1, julianday)
     for name in _HELPER_FUNCTIONS:
-        driver.create_function(name, -1, _asking(plain, name, clock))
+        driver.create_function(name, -1, _time_function(plain, name, clock))
     for name, format in _WORDS.items():
-        driver.create_function(name, 0, _saying(format, clock))
+        driver.create_function(name, 0, _time_keyword(format, clock))
 
 
-def _asking(plain: sqlite3.Connection, name: str, clock: Clock) -> Callable[..., Any]:
+def _time_function(plain: sqlite3.Connection, name: str, clock: Clock) -> Callable[..., Any]:
     place = 1 if name == "strftime" else 0
 
     def ask(*values: Any) -> Any:
@@ -290,17 +293,17 @@ def _asking(plain: sqlite3.Connection, name: str, clock: Clock) -> Callable[...,
     return ask
 
 
-def _saying(format: str, clock: Clock) -> Callable[[], str]:
+def _time_keyword(format: str, clock: Clock) -> Callable[[], str]:
     return lambda: datetime.fromtimestamp(clock.now_s(), UTC).strftime(format)
 
 
 def _without_now(values: tuple[Any, ...], place: int, clock: Clock) -> list[Any]:
-    given = list(values)
-    if len(given) == place:
-        given.append("now")
-    if len(given) > place and given[place] == "now":
-        given[place] = datetime.fromtimestamp(clock.now_s(), UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
-    return given
+    arguments = list(values)
+    if len(arguments) == place:
+        arguments.append("now")
+    if len(arguments) > place and arguments[place] == "now":
+        arguments[place] = datetime.fromtimestamp(clock.now_s(), UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
+    return arguments
 
 
 def _ask(plain: sqlite3.Connection, name: str, values: list[Any]) -> Any:

@@ -1,7 +1,7 @@
-"""Finds the follow-ups of a run: tasks that the undisturbed run does not queue.
+"""Finds the follow-ups of a run: tasks that the code queues only after a fault, and not in the undisturbed run.
 
-Code recovers by them, as when a task queues itself anew after a 503. So they run, and what they do is compared in place of
-the call that has queued them.
+Code recovers through them, as when a task queues itself again after a 503. So they are run, and their effects are compared in
+place of the call that queued them.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ __all__ = ["FollowUps", "due_s", "early_follow_ups"]
 
 _GENERATIONS_MAX = 15
 _BACK_OFF_FROM = 3
-"""Generations after which each waits twice as long, so that a lock with a time limit expires."""
+"""The number of rounds of follow-up tasks after which each round waits twice as long, so that a lock with a time limit
+expires."""
 
 
 class FollowUps:
-    """``usual`` are the steps of the undisturbed run, and ``ignore`` the names of calls that are not compared."""
+    """Tracks the tasks that the code queues only after a fault, so that the run can execute them. ``usual`` are the steps of
+    the undisturbed run, and ``ignore`` the names of calls that are not compared."""
 
     def __init__(self, outside: OutsideWorld, usual: Iterable[Boundary], ignore: Sequence[str]) -> None:
         self._outside = outside
@@ -33,8 +35,8 @@ class FollowUps:
         self._generations = 0
 
     def take(self, before_s: float) -> list[tuple[float, Boundary]]:
-        """Returns the steps that have queued one with a delay of less than ``before_s``, each with its delay in seconds, the
-        shortest first. Raises Runaway."""
+        """Removes and returns the waiting follow-up tasks whose delay is less than ``before_s``, as (delay in seconds, step
+        that queued it), the shortest delay first. Raises EndlessRun."""
         steps = self._outside.recording.boundaries[self._seen :]
         self._seen += len(steps)
         happened = set(map(id, self._outside.calls))
@@ -45,17 +47,18 @@ class FollowUps:
                 self._outside.recording.not_followed.setdefault(b.call.name.removesuffix(".delay"), b.call.obstacle)
             else:
                 self._waiting.append((b.call.delay_s, b))
-        found = [one for one in self._waiting if one[0] < before_s]
-        self._waiting = [one for one in self._waiting if one[0] >= before_s]
-        self._generations += bool(found)
+        due = [entry for entry in self._waiting if entry[0] < before_s]
+        self._waiting = [entry for entry in self._waiting if entry[0] >= before_s]
+        if due:
+            self._generations += 1
         if self._generations > _GENERATIONS_MAX:
-            self._outside.recording.followed.update(b.number for _, b in found)
+            self._outside.recording.followed.update(b.number for _, b in due)
             raise Runaway(f"tasks have queued each other {_GENERATIONS_MAX} times, and are still not done")
         more_s = 2.0**self._generations if self._generations > _BACK_OFF_FROM else 0.0
-        return sorted(((delay_s + more_s, b) for delay_s, b in found), key=lambda one: one[0])
+        return sorted(((delay_s + more_s, b) for delay_s, b in due), key=lambda entry: entry[0])
 
     def let_pass(self, seconds: float) -> bool:
-        """Shortens the delays of those that wait, and returns whether there are any."""
+        """Shortens the delays of the waiting follow-up tasks by ``seconds``, and returns whether any are waiting."""
         self._waiting = [(delay_s - seconds, b) for delay_s, b in self._waiting]
         return bool(self._waiting)
 
@@ -80,7 +83,8 @@ def due_s(recording: Recording, step: Boundary) -> float:
 
 
 def early_follow_ups(recording: Recording) -> Iterator[Meeting]:
-    """Yields this run's plan with a follow-up that runs as soon as it can be due, if its caller has steps left by then."""
+    """Yields variants of this run's fault plan in which a follow-up task runs as soon as it can be due, if the code that queued
+    it still has steps left by then."""
     for b in recording.boundaries[max(recording.plan) + 1 : recording.follow_ups_from or 0]:
         if b.number not in recording.followed or b.call is None or b.message == AFTERWARDS:
             continue
@@ -90,8 +94,13 @@ def early_follow_ups(recording: Recording) -> Iterator[Meeting]:
 
 
 def _last_before_due(recording: Recording, queued: Boundary) -> int | None:
-    """Returns the first boundary after which a delayed task can run ahead of its caller's next step."""
-    ends = [one.after for one in recording.occurrences if one.kind in ("raises", "retries") and one.message == queued.message]
+    """Returns the number of the first boundary after which the delayed task that was ``queued`` can run ahead of its caller's
+    next step, or None."""
+    ends = [
+        occurrence.after
+        for occurrence in recording.occurrences
+        if occurrence.kind in ("raises", "retries") and occurrence.message == queued.message
+    ]
     retry = next((after for after in ends if after > queued.number), math.inf)
     for b in recording.boundaries[queued.number + 1 : recording.follow_ups_from]:
         is_due = b.number >= retry or recording.reached_s[b.number] >= due_s(recording, queued)  # a retry may take any time

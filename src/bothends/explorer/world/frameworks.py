@@ -13,17 +13,20 @@ __all__ = ["Framework", "framework_of"]
 
 
 class Framework(Protocol):
+    """The interface through which the checker handles the database connections of a framework such as Django."""
+
     def modules(self) -> list[ModuleType]:
         """Imports and returns the modules that may have cases."""
 
     def moved_to(self, url: str) -> AbstractContextManager[None]:
-        """Leads the framework's connections to the scratch database within the block, and creates its tables there."""
+        """Redirects the framework's connections to the scratch database ``url`` within the block, and creates its tables
+        there."""
 
     def session(self) -> AbstractContextManager[Any]:
-        """Opens the transaction of a case or an invariant, and gives its connection."""
+        """Opens the transaction in which a case or an invariant runs, and yields its connection."""
 
     def forget(self) -> None:
-        """Lets go of connections that the explorer has ended."""
+        """Makes the framework drop its references to connections that the checker has closed."""
 
 
 def framework_of(services: Iterable[Service]) -> Framework | None:

@@ -24,14 +24,14 @@ def ending_at_once(*cleaners: Callable[[], None]) -> Iterator[None]:
     over = False
 
     def wait() -> None:
-        came = signal.sigwait(_SIGNALS)
+        signal_number = signal.sigwait(_SIGNALS)
         if not over:
             try:
                 for clean in cleaners:
                     clean()
             finally:
                 sys.stdout.flush()
-                os._exit(128 + came)
+                os._exit(128 + signal_number)
 
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
     thread = threading.Thread(target=wait, name="bothends-signals", daemon=True)

@@ -1,4 +1,4 @@
-"""Asks a user's invariant, and describes a violation by the invariant's name, line and values."""
+"""Evaluates a user's invariant, and describes a violation by the invariant's name, line and values."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ class Violation:
 
 
 def violation_of(invariant: Callable[..., object], ask: Callable[[], object]) -> Violation | None:
-    """Returns None if the invariant holds. ``ask`` calls it; its session must stay open until this returns."""
+    """Evaluates ``invariant`` by calling ``ask``, and returns a description of its violation, or None if it holds. The
+    invariant's session must stay open until this returns."""
     code = getattr(inspect.unwrap(invariant), "__code__", None)
     left: list[tuple[FrameType, int]] = []
 
@@ -43,22 +44,23 @@ def violation_of(invariant: Callable[..., object], ask: Callable[[], object]) ->
     before = sys.getprofile()
     sys.setprofile(watch)
     try:
-        said = "the invariant is false" if ask() is False else None
+        problem = "the invariant is false" if ask() is False else None
     except AssertionError as error:
-        said = str(error) or "the invariant's assertion failed"
+        problem = str(error) or "the invariant's assertion failed"
     finally:
         sys.setprofile(before)
-    if said is None or not left:
-        return None if said is None else Violation(said, None)
+    if problem is None or not left:
+        return None if problem is None else Violation(problem, None)
     frame, line = left[0]
     where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
     values = ", ".join(list(dict.fromkeys(_values(frame, line)))[:_VALUES_MAX])
-    return Violation(f"{said} ({where.function}, {Path(where.file).name}:{line}{': ' if values else ''}{values})", where)
+    return Violation(f"{problem} ({where.function}, {Path(where.file).name}:{line}{': ' if values else ''}{values})", where)
 
 
 def _values(frame: FrameType, line: int) -> Iterator[str]:
-    """Yields what the statement at ``line`` compares, by evaluating it once more, and else the function's variables."""
-    given = frame.f_code.co_varnames[: frame.f_code.co_argcount]
+    """Yields descriptions of the values that the statement at ``line`` compares, by evaluating them once more. Without a
+    comparison, it describes the function's local variables."""
+    parameters = frame.f_code.co_varnames[: frame.f_code.co_argcount]
     parts = [part for part in _compared(frame.f_code.co_filename, line) if not isinstance(part, ast.Constant)]
     for part in parts:
         try:
@@ -71,7 +73,7 @@ def _values(frame: FrameType, line: int) -> Iterator[str]:
         yield from (
             f"{name} is {_SHOWN.repr(value)}"
             for name, value in frame.f_locals.items()
-            if name not in given and name.isidentifier()
+            if name not in parameters and name.isidentifier()
         )
 
 

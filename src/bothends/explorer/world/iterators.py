@@ -21,7 +21,7 @@ _MODULES = ("builtins", "itertools")
 
 
 class Anew:
-    """Stands for a value that each process must get anew."""
+    """Holds a value, such as an iterator, that is created again for each simulated process."""
 
     __slots__ = ("_make", "_now")
 
@@ -40,7 +40,7 @@ class Anew:
         self._now = None
 
     def has_moved(self) -> bool:
-        """Returns whether the process has taken a value from the iterator."""
+        """Returns whether the current simulated process has advanced this iterator."""
         now = self.now
         new = self._make()
         if isinstance(now, GeneratorType):
@@ -49,7 +49,8 @@ class Anew:
 
 
 class Iterators:
-    """All iterators that were found, each once, so that shared ones stay shared."""
+    """Recreates the iterators in the user's memory for each simulated process. Each is recorded once, so that shared ones stay
+    shared."""
 
     def __init__(self) -> None:
         self._found: dict[int, Anew | None] = {}
@@ -63,12 +64,13 @@ class Iterators:
                 anew.renew()
 
     def goes_on(self, value: Any) -> bool:
-        """Returns whether ``value`` is a generator that had already started and cannot be recreated in that state. It goes
-        on from run to run."""
+        """Returns whether ``value`` is a generator that had already started and cannot be recreated in that state. It keeps its
+        position from run to run."""
         return id(value) in self._lasting
 
     def held(self, value: Any) -> Any:
-        """Returns ``value``, or the object that stands for it."""
+        """Returns a ``PerProcessValue`` that recreates ``value`` if it is or contains an iterator, and otherwise ``value``
+        itself."""
         if not issubclass(type(value), Iterator | MethodWrapperType | BuiltinMethodType | functools.partial | tuple):
             return value
         if id(value) not in self._found:
@@ -104,7 +106,8 @@ class Iterators:
         return [self.held(part) for part in values]
 
     def _generator(self, value: GeneratorType[Any, Any, Any]) -> Callable[[], Any] | None:
-        """Creates the generator again, by its function and arguments. Also works if a first ``next`` has started it."""
+        """Returns a function that recreates the generator ``value`` from its function and arguments, or None if that is
+        impossible. It also works if a first ``next`` has started the generator."""
         code = value.gi_code
         frame = value.gi_frame
         function = next(
@@ -120,23 +123,23 @@ class Iterators:
             return None
 
         def make() -> Any:
-            made = function(*map(present, parts), **{name: present(part) for name, part in named.items()})
+            generator = function(*map(present, parts), **{name: present(part) for name, part in named.items()})
             if begun:
-                next(made, None)
-            return made
+                next(generator, None)
+            return generator
 
         if begun and _place(make()) != _place(value):
             self._lasting.add(id(value))
             return None
         return make
 
-    def _arguments(self, code: CodeType, given: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    def _arguments(self, code: CodeType, variables: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         most = code.co_argcount + code.co_kwonlyargcount
         rest = iter(code.co_varnames[most:])
-        more = given[next(rest)] if code.co_flags & inspect.CO_VARARGS else ()
-        options = given[next(rest)] if code.co_flags & inspect.CO_VARKEYWORDS else {}
-        named = {name: given[name] for name in code.co_varnames[code.co_argcount : most]} | options
-        positional = [given[name] for name in code.co_varnames[: code.co_argcount]]
+        more = variables[next(rest)] if code.co_flags & inspect.CO_VARARGS else ()
+        options = variables[next(rest)] if code.co_flags & inspect.CO_VARKEYWORDS else {}
+        named = {name: variables[name] for name in code.co_varnames[code.co_argcount : most]} | options
+        positional = [variables[name] for name in code.co_varnames[: code.co_argcount]]
         return self._parts([*positional, *more]), {name: self.held(part) for name, part in named.items()}
 
 
@@ -147,7 +150,7 @@ def _place(value: GeneratorType[Any, Any, Any]) -> tuple[int, str] | None:
 
 
 def present(value: Any) -> Any:
-    """Returns ``value``, or the object for which it stands."""
+    """Unwraps a ``PerProcessValue`` to the value of the current simulated process. Any other value is returned unchanged."""
     return value.now if isinstance(value, Anew) else value
 
 

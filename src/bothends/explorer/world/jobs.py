@@ -17,15 +17,16 @@ __all__ = ["Timetable", "job_of"]
 
 
 def job_of(services: Sequence[Service], given: object) -> Consumer | None:
-    """Returns the job whose function is ``given``, or None."""
-    jobs = (one for service in services for one in service.consumers.values() if one.schedule is not None)
+    """Returns the scheduled job of ``services`` whose function is ``given``, or None."""
+    jobs = (consumer for service in services for consumer in service.consumers.values() if consumer.schedule is not None)
     return next((job for job in jobs if any(handler.function is given for handler in job.handlers.values())), None)
 
 
 class Timetable:
-    """The planned times of one run. ``plan`` parks what is due for a job at a given time, as a worker would.
+    """Makes scheduled jobs due at their planned times during one simulated run. ``plan`` parks what is due for a job at a given
+    time, as a worker would.
 
-    Each run begins ``after_s`` seconds after its time.
+    Each run of a job begins ``after_s`` seconds after its planned time.
     """
 
     def __init__(
@@ -46,10 +47,11 @@ class Timetable:
             if job.schedule is not None
             for place, time_s in enumerate(_around_midnight(job.schedule, int(clock.peek_s())))
         ]
-        self._times = deque(sorted(times, key=lambda one: one[0]))
+        self._times = deque(sorted(times, key=lambda entry: entry[0]))
 
     def advance(self) -> bool:
-        """Moves the clock to the next planned time. Returns whether there was one."""
+        """Advances the clock to the next planned time of a job, and makes that job due. Returns whether there was such a
+        time."""
         if not self._times:
             return False
         time_s, job, is_first = self._times.popleft()
@@ -66,7 +68,7 @@ class Timetable:
                 recording.note("passes", f"is due: it is {planned}")
             self._plan(job, time_s)
             return True
-        self._plan(job, time_s - 1)  # the first look only notes when the job began
+        self._plan(job, time_s - 1)  # The first call only records when the job's schedule began.
         fault = recording.arrive(Kind.DUE, planned)
         if fault is not Fault.MISSED:
             self._plan(job, time_s)
@@ -81,7 +83,8 @@ class Timetable:
 
 
 def _around_midnight(schedule: Schedule, now_s: int) -> tuple[int, int]:
-    """Returns the last planned time of the first day that has one, and the next."""
+    """Returns two consecutive times of ``schedule`` with a midnight between them: the last one on the first day that has any,
+    and the next."""
     first_s = schedule.after(now_s)
     midnight_s = int((schedule.local(first_s).replace(hour=0, minute=0, second=0) + timedelta(days=1)).timestamp())
     last_s = first_s + bisect_left(range(first_s, midnight_s), midnight_s, key=schedule.after)

@@ -25,7 +25,8 @@ __all__ = ["ask_platform", "standing_in"]
 
 
 def ask_platform() -> None:
-    """Makes ``platform`` run the program whose answer it remembers, since SDKs put that into their requests."""
+    """Calls ``platform.processor()`` before the guard starts. It runs a program and caches the answer, which SDKs put into
+    their requests."""
     platform.processor()
 
 
@@ -45,12 +46,12 @@ def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
 
 
 def _drop_exit_functions(put: Put, recording: Callable[[], Recording]) -> None:
-    """What the user's code leaves for the end of its process would run after the check, on the real files."""
-    plain = atexit.register
+    """Makes ``atexit.register`` ignore the functions of the checked code. They would run after the check, on the real files."""
+    original = atexit.register
 
     def register(function: Callable[..., object], /, *arguments: object, **options: object) -> object:
         if not (recording().running and is_users(sys._getframe(1).f_code.co_filename)):
-            return plain(function, *arguments, **options)
+            return original(function, *arguments, **options)
         recording().note("atexit", "leaves work for the end of the process")
         return function
 
@@ -71,7 +72,8 @@ def _faststream(put: Put) -> None:
 
 
 def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
-    """Replaces each cache that is not a table by one that is empty at the start of a run, and survives crashes."""
+    """Replaces each Django cache that is not a database table by a recorded in-memory cache, which is empty at the start of a
+    run and survives crashes."""
     from django.core.cache import CacheHandler
     from django.core.cache.backends.locmem import LocMemCache
 
@@ -81,7 +83,8 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
             vars(self).update(_cache=OrderedDict(), _expire_info={})  # else all caches of one name share them
             self._name = "cache" if alias == "default" else f"cache {alias}"
             self._markers: set[str] = set()
-            """Keys of ``add``, which are locks or marks. What they lead to is compared, not they."""
+            """The keys that were set with ``add``, which are locks or markers. Their consequences are compared, but not the
+            keys themselves."""
 
     def recorded(verb: str, effect: Effect) -> Callable[..., Any]:
         def method(cache: Cache, key: str, *arguments: Any, **options: Any) -> Any:
@@ -112,12 +115,12 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
         ("incr", Effect.NONE),
     ):
         setattr(Cache, verb, recorded(verb, effect))
-    made: WeakKeyDictionary[Recording, dict[str, Cache]] = WeakKeyDictionary()
-    plain = CacheHandler.__getitem__
+    caches: WeakKeyDictionary[Recording, dict[str, Cache]] = WeakKeyDictionary()
+    original = CacheHandler.__getitem__
 
     def cache_of(handler: Any, alias: str) -> Any:
         if handler.settings.get(alias, {"BACKEND": "DatabaseCache"})["BACKEND"].endswith("DatabaseCache"):
-            return plain(handler, alias)
-        return made.setdefault(recording(), {}).setdefault(alias, Cache(alias))
+            return original(handler, alias)
+        return caches.setdefault(recording(), {}).setdefault(alias, Cache(alias))
 
     put(CacheHandler, "__getitem__", cache_of)

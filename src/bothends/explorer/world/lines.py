@@ -15,7 +15,7 @@ from bothends.testing.guard import Where
 __all__ = ["Place", "users_line", "users_place"]
 
 Place = tuple[Where, ...]
-"""A line of the user's code, and those of the user's that have called it. One helper with two callers makes two places."""
+"""A line of the user's code, followed by the user's lines that called it. One helper with two callers makes two places."""
 
 _FRAMES_MAX = 400
 _ASK_S = 1.0
@@ -25,11 +25,11 @@ def users_line(is_users: Callable[[str], bool], loop: asyncio.AbstractEventLoop 
     """Returns the innermost line of the user's code on the stack. In the thread of aiosqlite or of ``sync_to_async``, returns
     the line at which a coroutine of ``loop`` waits."""
     frames = list(islice(_stack(), _FRAMES_MAX))
-    lender = next((frame for frame in frames if frame.f_code.co_name == "thread_handler"), None)  # of asgiref
-    own = frames[: frames.index(lender)] if lender else frames
-    if (found := next((frame for frame in own if is_users(frame.f_code.co_filename)), None)) is not None:
-        return _where(found)
-    loop = lender.f_locals.get("loop") if lender else loop
+    asgiref_frame = next((frame for frame in frames if frame.f_code.co_name == "thread_handler"), None)  # of asgiref
+    inner_frames = frames[: frames.index(asgiref_frame)] if asgiref_frame else frames
+    if (user_frame := next((frame for frame in inner_frames if is_users(frame.f_code.co_filename)), None)) is not None:
+        return _where(user_frame)
+    loop = asgiref_frame.f_locals.get("loop") if asgiref_frame else loop
     if loop is None or not loop.is_running() or asyncio._get_running_loop() is loop:
         return None
     answer: Future[Where | None] = Future()
@@ -57,8 +57,9 @@ def _stack() -> Iterator[FrameType]:
 
 
 def _waiting(is_users: Callable[[str], bool]) -> Where | None:
-    """Returns the innermost line of the user's code at which a task waits. One that waits for other tasks comes last."""
-    found: list[tuple[bool, int, Where]] = []
+    """Returns the innermost line of the user's code at which an asyncio task is suspended. A task that waits for other tasks is
+    chosen last."""
+    candidates: list[tuple[bool, int, Where]] = []
     for task in asyncio.all_tasks():
         step: Any = task.get_coro()
         where = None
@@ -66,8 +67,8 @@ def _waiting(is_users: Callable[[str], bool]) -> Where | None:
             where = _where(frame) if is_users(frame.f_code.co_filename) else where
             step = getattr(step, "cr_await", None) or getattr(step, "gi_yieldfrom", None)
         if where is not None:
-            found.append((hasattr(getattr(task, "_fut_waiter", None), "_children"), where.line, where))
-    return min(found, key=lambda one: one[:2])[2] if found else None
+            candidates.append((hasattr(getattr(task, "_fut_waiter", None), "_children"), where.line, where))
+    return min(candidates, key=lambda candidate: candidate[:2])[2] if candidates else None
 
 
 def _where(frame: FrameType) -> Where:

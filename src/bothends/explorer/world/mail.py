@@ -29,7 +29,8 @@ _OK = b"250 OK"
 
 
 class _Session:
-    """Is both the socket of a connection and the file from which replies are read. It accepts every command."""
+    """A fake SMTP server session that accepts every command. For ``smtplib`` it is both the socket and the file from which
+    replies are read."""
 
     def __init__(self) -> None:
         self._sent = bytearray()
@@ -44,23 +45,24 @@ class _Session:
         return self
 
     def readline(self, _: int = -1) -> bytes:
-        """Acts on what was sent only now, where ``smtplib`` expects the errors of a connection."""
+        """Returns the next SMTP reply. What was sent is processed only now, because this is where ``smtplib`` expects
+        connection errors."""
         if not self._replies and self._is_in_data:
             self._deliver(self._take(_END))
         elif not self._replies:
-            self._obey(self._take(b"\r\n"))
+            self._handle_command(self._take(b"\r\n"))
         return self._replies.popleft() + b"\r\n"
 
     def _take(self, end: bytes) -> bytes:
         taken, _, self._sent = self._sent.partition(end)
         return bytes(taken)
 
-    def _obey(self, command: bytes) -> None:
+    def _handle_command(self, command: bytes) -> None:
         verb = command.partition(b" ")[0].upper()
         if verb == b"MAIL":
             self._recipients = []
         elif verb == b"RCPT":
-            self._recipients += [one.decode(errors="replace") for one in _ADDRESS.findall(command)[:1]]
+            self._recipients += [address.decode(errors="replace") for address in _ADDRESS.findall(command)[:1]]
         self._is_in_data = verb == b"DATA"
         self._replies += _REPLIES.get(verb, (_OK,))
 
@@ -74,7 +76,7 @@ class _Session:
         self._sent.clear()
 
     def settimeout(self, timeout: float | None) -> None:
-        """Does nothing, since nothing here waits."""
+        """Ignores the timeout, since the fake SMTP session never blocks."""
 
 
 def answer_smtp(put: Put) -> None:
@@ -93,7 +95,8 @@ def send_django_mail_by_smtp(put: Put) -> None:
     from django.core.mail.backends.smtp import EmailBackend
 
     def connect(fail_silently: bool = False, **_: object) -> EmailBackend:
-        """With an alias, Django 6.1 reads none of the older settings, which ``MAILERS`` forbids."""
+        """Returns an SMTP backend for Django's mail. It has an alias, so that Django 6.1 reads none of the older settings,
+        which ``MAILERS`` forbids."""
         return EmailBackend(
             alias="default", host="localhost", username="", use_tls=False, use_ssl=False, fail_silently=fail_silently
         )

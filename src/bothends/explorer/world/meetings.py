@@ -1,8 +1,8 @@
-"""Plans runs in which messages meet, or come in a given order.
+"""Plans runs in which two messages race (a *meeting*), or in which messages come in a given order.
 
-Workers handle messages of one key in order. Those of other keys and consumers may run at any moment. Data that a handler
-has read, or has sent elsewhere, may then be out of date when it goes on or is retried, so a second message runs at these
-points. If neither order of the two messages gives the same result, that is a finding.
+Workers handle messages of one key in order. Those of other keys and consumers may run at any moment. Data that a handler has
+read, or has sent elsewhere, may then be out of date when it goes on or is retried, so a second message runs at these points. If
+neither order of the two messages gives the same result, that is a finding.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ __all__ = [
 ]
 
 COPY = "a copy of "
-"""Begins the name of a message that meets itself."""
+"""The prefix in the name of a duplicate that races with its original message."""
 TASK, AFTERWARDS = "its task", "afterwards"
 """The names of messages whose code is not disturbed: a queued task, and the function of ``then=``."""
 GETS = (Kind.DELIVER, Kind.RECEIVE)
@@ -41,7 +41,7 @@ def kind_of_message(name: str) -> str:
 
 
 class Handling(NamedTuple):
-    """One message at one consumer."""
+    """Identifies one message at one consumer, by the names of both."""
 
     consumer: str
     message: str
@@ -52,7 +52,8 @@ class Handling(NamedTuple):
 
 
 class Meeting(dict[int, Fault]):
-    """A plan in which ``other`` runs after the boundary with the fault ``MEETS`` or ``CRASH_MEETS``."""
+    """A fault plan for a race: the message ``other`` runs right after the boundary with the fault ``MEETS`` or
+    ``CRASH_MEETS``."""
 
     def __init__(self, faults: Mapping[int, Fault], other: Handling, *, task: int | None = None, sweeps: int = 1) -> None:
         super().__init__(faults)
@@ -79,7 +80,7 @@ class InOrder(dict[int, Fault]):
 
 
 class Forgetting(dict[int, Fault]):
-    """A plan in which, from the first fault on, each attempt begins with the memory of a new process."""
+    """A fault plan in which, from the first fault on, each attempt begins with the memory of a new process."""
 
 
 def meetings(
@@ -88,21 +89,22 @@ def meetings(
     closely: Set[str],
     only: Handling | None = None,
 ) -> Iterator[tuple[Meeting, Meeting]]:
-    """Yields each meeting of a run, with the plan in which the two messages run one after the other.
+    """Yields a plan for each race that is possible in a recorded run, with the plan in which the same two messages run one
+    after the other.
 
-    Consumers in ``closely`` are met at each of their steps. Of several other messages of one kind, only the first is used.
-    ``only`` is set if that message was held back until all others were done.
+    Consumers in ``closely`` are interrupted at each of their steps. Of several other messages of one kind, only the first is
+    used. ``only`` is set if that message was held back until all others were done.
     """
     delivered = _deliveries(recording.boundaries)
     held = {n: fault for n, fault in recording.plan.items() if fault is Fault.REORDER}
     for boundary, following in zip(recording.boundaries, recording.boundaries[1:], strict=False):
-        one = Handling(boundary.consumer, boundary.message)
+        handling = Handling(boundary.consumer, boundary.message)
         is_step = boundary.consumer in closely and following.users and boundary.kind not in GETS
-        if one not in delivered or boundary.consumer in lossy or not (is_step or _tells_or_asks(boundary)):
+        if handling not in delivered or boundary.consumer in lossy or not (is_step or _is_race_point(boundary)):
             continue
         for other in _others(recording, delivered, boundary, only):
             if other.consumer not in lossy:
-                after = Meeting(held | {delivered[one].number: Fault.MEETS}, other)
+                after = Meeting(held | {delivered[handling].number: Fault.MEETS}, other)
                 yield Meeting(held | {boundary.number: Fault.MEETS}, other), after
                 if boundary.kind is Kind.CALL and boundary.durable and not other.message.startswith(COPY):
                     yield Meeting(held | {boundary.number: Fault.CRASH_MEETS}, other), after
@@ -117,8 +119,8 @@ def early_tasks(recording: Recording) -> Iterator[tuple[Meeting, Meeting]]:
             continue
         if (b.call.name, b.where) in seen or b.message == AFTERWARDS:
             continue
-        rest = (one for one in recording.boundaries[b.number :] if (one.consumer, one.message) == (b.consumer, b.message))
-        if any(one.durable and one.kind in (Kind.COMMIT, Kind.SQL) for one in rest):
+        rest = (step for step in recording.boundaries[b.number :] if (step.consumer, step.message) == (b.consumer, b.message))
+        if any(step.durable and step.kind in (Kind.COMMIT, Kind.SQL) for step in rest):
             seen.add((b.call.name, b.where))
             other = Handling(b.call.name.removesuffix(".delay"), TASK)
             yield Meeting({b.number: Fault.MEETS}, other, task=b.number), Meeting({}, other, task=b.number)
@@ -130,18 +132,18 @@ def _others(
     boundary: Boundary,
     only: Handling | None,
 ) -> Iterator[Handling]:
-    one = Handling(boundary.consumer, boundary.message)
-    is_call = delivered[one].kind is Kind.RECEIVE
+    handling = Handling(boundary.consumer, boundary.message)
+    is_call = delivered[handling].kind is Kind.RECEIVE
     if is_call and only is None:
-        yield Handling(one.consumer, COPY + one.message)
+        yield Handling(handling.consumer, COPY + handling.message)
     met: set[tuple[str, str]] = set()
     for other, delivery in delivered.items():
-        if delivery.number <= boundary.number or other == one or only not in (None, other):
+        if delivery.number <= boundary.number or other == handling or only not in (None, other):
             continue
         if is_call or delivery.kind is Kind.RECEIVE:
-            if other.consumer == one.consumer:
+            if other.consumer == handling.consumer:
                 yield other
-        elif other.kind not in met and (only is None or other.kind != one.kind) and _may_meet(recording, boundary, other):
+        elif other.kind not in met and (only is None or other.kind != handling.kind) and _may_meet(recording, boundary, other):
             met.add(other.kind)
             yield other
 
@@ -151,7 +153,7 @@ def _deliveries(boundaries: Sequence[Boundary]) -> dict[Handling, Boundary]:
     return {Handling(b.consumer, b.message): b for b in boundaries if b.kind in GETS}
 
 
-def _tells_or_asks(boundary: Boundary) -> bool:
+def _is_race_point(boundary: Boundary) -> bool:
     """Returns whether the handler reads or sends data at this boundary, or lets other coroutines run.
 
     That includes the end of ``ctx.reading()``, the only rollback of an undisturbed run. Within it, SQLite in memory lets no
@@ -163,7 +165,8 @@ def _tells_or_asks(boundary: Boundary) -> bool:
 
 
 def _may_meet(recording: Recording, boundary: Boundary, other: Handling) -> bool:
-    """Returns whether ``other`` is published, and can run at the same time. Messages with the same key and consumer cannot."""
+    """Returns whether the message ``other`` is already published at ``boundary``, and can run concurrently with the message
+    there. Messages with the same key and consumer cannot."""
     if not any(b.kind is Kind.PUBLISH and other.message in b.text.split(", ") for b in recording.boundaries[: boundary.number]):
         return False
     if boundary.consumer != other.consumer:

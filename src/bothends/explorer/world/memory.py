@@ -55,12 +55,12 @@ def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[M
     names += [h.function.__module__ for s in services for c in s.consumers.values() if not c.is_bare for h in _handlers_of(c)]
     first = [sys.modules[name] for name in dict.fromkeys(names) if name in sys.modules]
     folders = {str(Path(file).parent) for module in first if (file := getattr(module, "__file__", None))}
-    found = dict.fromkeys(first)
+    modules = dict.fromkeys(first)
     for module in list(sys.modules.values()):
         file = getattr(module, "__file__", None)
-        if file and module not in found and str(Path(file).parent) in folders and is_users(file):
-            found[module] = None
-    return list(found)
+        if file and module not in modules and str(Path(file).parent) in folders and is_users(file):
+            modules[module] = None
+    return list(modules)
 
 
 def _handlers_of(consumer: Consumer) -> list[Handler]:
@@ -68,7 +68,7 @@ def _handlers_of(consumer: Consumer) -> list[Handler]:
 
 
 class _Note:
-    """One object, and its content when it was recorded."""
+    """A snapshot of one object's content. ``put(owner, held)`` restores it."""
 
     __slots__ = ("held", "name", "owner", "put", "unblamed")
 
@@ -78,11 +78,12 @@ class _Note:
         self.held = held
         self.put = put
         self.unblamed: frozenset[str] = frozenset()
-        """Names that are restored, but whose change is not the user's doing."""
+        """The names of attributes that are restored, but whose changes are a library's doing and are not reported."""
 
 
 class Memory:
-    """Records the memory of the user's modules at once. ``forget`` restores it; ``changed`` lists the differences."""
+    """Takes a snapshot of the data in the user's modules when it is created. ``forget`` restores it, as after a restart;
+    ``changed`` lists the differences."""
 
     def __init__(self, modules: Iterable[ModuleType], services: Iterable[Service], functions: Iterable[Any] = ()) -> None:
         self._notes: list[_Note] = []
@@ -90,7 +91,7 @@ class Memory:
         self.ports: list[RecordedPort] = []
         """Ports of ``recorded`` that were found. They belong to the outside world, and survive a crash."""
         self.lasting: list[str] = []
-        """Generators that cannot be put back."""
+        """The names of generators that cannot be restored."""
         self._seen: set[int] = set()
         self._keep: list[Any] = []
         self._iterators = Iterators()
@@ -110,7 +111,7 @@ class Memory:
         self.forget()  # replaces the iterators by copies, since only these may read from the originals
 
     def add(self, module: ModuleType) -> None:
-        """Records a module that a run has just imported."""
+        """Adds a module that a run has just imported to the snapshot."""
         self._roots.add(module.__name__)
         self._seen.discard(id(module))
         self._record_late([(module.__name__, module)])
@@ -133,7 +134,8 @@ class Memory:
                 self._keep_changes(note, held, _content(note))
 
     def _keep_changes(self, note: _Note, before: Mapping[Any, Any], now: Mapping[Any, Any]) -> None:
-        """Makes the step from ``before`` to ``now`` a part of the note. What the run had changed earlier stays out."""
+        """Applies the changes between ``before`` and ``now``, which an import made, to the snapshot ``note``. What the run had
+        changed earlier stays out."""
         fresh = {key: part for key, part in now.items() if key not in before or not _same(part, before[key])}
         if not fresh and len(now) == len(before):
             return
@@ -169,7 +171,8 @@ class Memory:
                 waiting.extend(self._note(name, value))
 
     def _split(self) -> list[_Note]:
-        """Moves the data of stand-ins out of the process's notes, and returns notes of it."""
+        """Removes the data of stand-ins from the process's snapshots, since it survives a crash, and returns separate snapshots
+        of it."""
         held = {id(held) for port in self.ports if (held := port.held()) is not None}
         reached = Reached([port._port for port in self.ports], self._roots)
         outside = [note for note in self._notes if id(note.owner) in reached.ids - held]
@@ -177,20 +180,21 @@ class Memory:
         for note in self._notes:
             if isinstance(note.owner, ModuleType):
                 names = vars(note.owner)
-                theirs = {name: note.held[name] for name in reached.assigned.get(id(names), ()) if name in note.held}
-                if theirs:
-                    outside.append(_Note(note.name, names, theirs, _put_some))
-                    note.held.update(dict.fromkeys(theirs, _OUTSIDE))
+                assigned = {name: note.held[name] for name in reached.assigned.get(id(names), ()) if name in note.held}
+                if assigned:
+                    outside.append(_Note(note.name, names, assigned, _put_some))
+                    note.held.update(dict.fromkeys(assigned, _OUTSIDE))
         return outside
 
     def begin(self) -> None:
-        """Starts a new run, in which the stand-ins begin anew as well."""
+        """Restores the memory for a new run, including the data of stand-ins."""
         self.forget()
         for note in self._outside:
             note.put(note.owner, note.held)
 
     def forget(self) -> None:
-        """Restores the memory after import, since the process has died. The data of stand-ins stays."""
+        """Restores the memory to its state after import, because the simulated process has died. The data of stand-ins
+        stays."""
         self._iterators.renew()
         for note in self._notes:
             note.put(note.owner, note.held)
@@ -199,8 +203,9 @@ class Memory:
 
     @contextmanager
     def replacing(self, other_for: Callable[[Any], Any]) -> Iterator[None]:
-        """Within the block, each process finds ``other_for(value)`` in place of a value, unless that is None."""
-        found = [
+        """Within the block, restoring the memory puts ``other_for(value)`` in place of each recorded value, unless that is
+        None."""
+        replacements = [
             (note.held, key, value, other)
             for note in self._notes
             if isinstance(note.held, dict)
@@ -208,18 +213,18 @@ class Memory:
             if (other := other_for(value)) is not None
         ]
         try:
-            for held, key, _, other in found:
+            for held, key, _, other in replacements:
                 held[key] = other
             yield
         finally:
-            for held, key, value, _ in found:
+            for held, key, value, _ in replacements:
                 held[key] = value
 
     def changed(self) -> list[str]:
         """Returns the names of globals, attributes and containers that have changed since import."""
         return [note.name for note in self._notes if _differs(note)]
 
-    # Taking notes
+    # Taking snapshots
 
     def _note(self, name: str, value: Any) -> Iterator[tuple[str, Any]]:
         if not isinstance(getattr(value, "__class__", None), type):  # ``isinstance`` would fail for it
@@ -312,36 +317,39 @@ class Memory:
             self._hold(name, attributes, attributes, _put_items)
             unblamed = self._notes[-1].unblamed = _framework_attributes(type(value)) if callable(value) else frozenset()
             yield from ((f"{name}.{key}", part) for key, part in attributes.items() if key not in unblamed)
-        slots = {slot: getattr(value, slot) for kind in type(value).__mro__ for slot in _slots(kind) if hasattr(value, slot)}
+        slots = {slot: getattr(value, slot) for cls in type(value).__mro__ for slot in _slots(cls) if hasattr(value, slot)}
         if slots:
             self._hold(name, value, slots, _put_attributes)
             yield from ((f"{name}.{key}", part) for key, part in slots.items())
 
 
-def _framework_attributes(kind: type[Any]) -> frozenset[str]:
-    """Returns what the library keeps in a callable object that it runs itself, such as one of a subclass of ``Flask``."""
-    theirs = [base for base in kind.__mro__ if not is_users(getattr(sys.modules.get(base.__module__), "__file__", "") or "<")]
-    if not any("__call__" in vars(base) for base in theirs):
+def _framework_attributes(cls: type[Any]) -> frozenset[str]:
+    """Returns the names of the attributes that a library keeps in a callable object which it runs itself, such as an instance
+    of a ``Flask`` subclass."""
+    library_bases = [
+        base for base in cls.__mro__ if not is_users(getattr(sys.modules.get(base.__module__), "__file__", "") or "<")
+    ]
+    if not any("__call__" in vars(base) for base in library_bases):
         return frozenset()
-    members = {name for base in theirs for name in vars(base)}
-    functions = [part for base in theirs for part in vars(base).values() if isinstance(part, FunctionType)]
-    assigned = {step.argval for one in functions for step in dis.get_instructions(one) if step.opname == "STORE_ATTR"}
+    members = {name for base in library_bases for name in vars(base)}
+    functions = [part for base in library_bases for part in vars(base).values() if isinstance(part, FunctionType)]
+    assigned = {step.argval for function in functions for step in dis.get_instructions(function) if step.opname == "STORE_ATTR"}
     return frozenset({*members, *assigned})
 
 
 def _is_machinery(collection: object) -> bool:
-    """Returns whether a library's collection is a part of its own workings, which would not fit the rest if it were put back:
-    a connection, or what an ORM has learnt about a model."""
+    """Returns whether a library's collection is internal state that must not be restored, since it would no longer fit the
+    rest: a connection, or what an ORM has learnt about a model."""
     return hasattr(collection, "close") or type(collection).__module__.startswith("sqlalchemy.")
 
 
-def _slots(kind: type[Any]) -> Iterable[str]:
+def _slots(cls: type[Any]) -> Iterable[str]:
     """Returns the names of attributes that an object of this class keeps outside of its ``__dict__``."""
-    return [name for name, part in vars(kind).items() if isinstance(part, MemberDescriptorType)]
+    return [name for name, part in vars(cls).items() if isinstance(part, MemberDescriptorType)]
 
 
 def _now(owner: Any) -> Mapping[Any, Any]:
-    """Returns the current content of an owner, for the names in its note."""
+    """Returns the current content of a collection, module or class as a mapping, with the keys that its snapshot uses."""
     if isinstance(owner, MutableMapping):
         return owner
     if isinstance(owner, ModuleType | type):
@@ -356,7 +364,7 @@ def _held(note: _Note) -> Mapping[Any, Any]:
 
 
 def _content(note: _Note) -> dict[Any, Any]:
-    """Returns a copy of what the owner has now, in the form of its note."""
+    """Returns a copy of the current content of the snapshot's object, in the same form as the snapshot."""
     if note.put is _put_attributes or isinstance(note.owner, random.Random):
         return {name: _attribute(note.owner, name) for name in _held(note)}
     is_module = isinstance(note.owner, ModuleType)
@@ -372,7 +380,7 @@ def _differs(note: _Note) -> bool:
         return any(not _same(_attribute(owner, name), value) for name, value in held.items())
     now = _now(owner)
     if note.unblamed:
-        now, held = ({name: part for name, part in one.items() if name not in note.unblamed} for one in (now, held))
+        now, held = ({name: part for name, part in content.items() if name not in note.unblamed} for content in (now, held))
     if isinstance(owner, MutableSet):
         held = dict(enumerate(sorted(held.values(), key=id)))
     if isinstance(owner, ModuleType):
@@ -388,7 +396,7 @@ def _same(now: Any, held: Any) -> bool:
     return now is held or (isinstance(now, int | float | str | bytes) and bool(now == held))
 
 
-# Putting back
+# Restoring
 
 
 def _put_names(module: ModuleType, held: dict[str, Any]) -> None:

@@ -17,7 +17,7 @@ _TOO_LATE = "the answer did not come in time (made by the crash explorer)"
 
 
 class OutsideWorld:
-    """The calls of one run, in order."""
+    """Records the calls that the checked code makes to other systems in one run, in order, and injects faults into them."""
 
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
@@ -46,7 +46,8 @@ class OutsideWorld:
         self.calls.append(call)
 
     def call(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None] = lambda: None) -> Any:
-        """Makes the call as the plan says. ``held`` returns the data of the port."""
+        """Makes an outside call by calling ``do``, with the fault that the plan has for it. ``held`` returns the stand-in's
+        data, which shows whether the call changed anything."""
         fault = self._arrive(call)
         if fault is Fault.STATUS_503:
             return 503, b"Service Unavailable"
@@ -61,8 +62,8 @@ class OutsideWorld:
         return self._leave(call, fault, before, held(), result)
 
     def _arrive(self, call: OutsideCall) -> Fault | None:
-        given = ", ".join(f"{name}={shown(name, value)}" for name, value in call.arguments)
-        fault = self.recording.arrive(Kind.CALL, f"{call.name}({given})", users=True, durable=not call.reads, call=call)
+        description = ", ".join(f"{name}={shown(name, value)}" for name, value in call.arguments)
+        fault = self.recording.arrive(Kind.CALL, f"{call.name}({description})", users=True, durable=not call.reads, call=call)
         if fault is Fault.FAILS:
             raise CallFailed("the connection was reset (made by the crash explorer)")
         if fault is Fault.TIMES_OUT:

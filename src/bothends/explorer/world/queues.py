@@ -53,20 +53,24 @@ def as_arguments(values: Mapping[Any, Any]) -> _Shown:
 
 def _by_name(function: object, args: Sequence[object] | None, kwargs: Mapping[str, object] | None) -> _Shown:
     code = getattr(inspect.unwrap(function), "__code__", None) if callable(function) else None
-    names = [one for one in getattr(code, "co_varnames", ()) if one != "self"]
+    names = [name for name in getattr(code, "co_varnames", ()) if name != "self"]
     return as_arguments({names[n] if n < len(names) else n: value for n, value in enumerate(args or ())} | dict(kwargs or {}))
 
 
 def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay_s: float, obstacle: str) -> None:
-    """``run`` runs the task: as a follow-up, or to see whether it may start before the commit. ``obstacle`` says why its
-    queue would not do just that, or is empty."""
+    """Records that the task ``name`` is queued, as an outside call.
+
+    ``run`` executes the task: as a follow-up, or to see whether it may start before the commit. ``obstacle`` says why its real
+    queue would not simply run it, or is empty.
+    """
     role = Role.TASK if delay_s < _SOON_S else None
     call = OutsideCall(f"{name.rpartition('.')[2]}.delay", None, arguments, False, effect=Effect.ONCE, role=role, task=run)
     make_call(replace(call, delay_s=max(delay_s, 0.0), obstacle="its body is elsewhere" if run is None else obstacle))
 
 
 def _delivered(arguments: _Arguments, send: Callable[[_Arguments], Any]) -> tuple[_Arguments, str]:
-    """Returns a task's arguments as its worker gets them, and the obstacle if they cannot be sent."""
+    """Passes a task's arguments through the serializer ``send``. Returns them as a worker gets them, and the reason if they
+    cannot be sent."""
     try:
         args, kwargs = send(arguments)
     except Exception as error:  # each serializer has errors of its own
@@ -79,7 +83,8 @@ def _pickled(arguments: _Arguments) -> Any:
 
 
 def _delay_until(due: datetime) -> float:
-    """A task with a due time counts as late, since that time may come from a sample's row."""
+    """Returns a task's delay in seconds until ``due``. It is at least ``_SOON_S``, since the due time may come from a sample
+    row."""
     return max(due.timestamp() - time.time(), _SOON_S)
 
 
@@ -96,7 +101,8 @@ def _obstacle(delay_s: float, *, expires: datetime | timedelta | float | None, c
 
 
 def _celery_time(value: Any) -> Any:
-    """Celery also takes a time as text, and reads one without a zone as UTC."""
+    """Converts a Celery time option to a datetime with a zone. Celery also takes a time as text, and reads one without a zone
+    as UTC."""
     moment = datetime.fromisoformat(value) if isinstance(value, str) else value
     return moment.replace(tzinfo=UTC) if isinstance(moment, datetime) and moment.tzinfo is None else moment
 
@@ -108,7 +114,8 @@ def _is_early_follow_up(recording: Recording) -> bool:
 def _retried(
     name: str, run: Callable[[], object], retries: Callable[[Exception], object], recording: Callable[[], Recording]
 ) -> Callable[[], object]:
-    """A follow-up that fails for coming too early is queued again, if its queue ``retries`` that error."""
+    """Wraps the task function ``run``. If it runs as an early follow-up and fails, it is queued again, provided that its queue
+    ``retries`` that error."""
 
     @functools.wraps(run)
     def retried() -> object:
@@ -135,8 +142,8 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
 
     def queue(name: str, task: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
         def send(arguments: _Arguments) -> Any:
-            kind, encoding, body = serialization.dumps(arguments, options.get("serializer") or task.serializer)
-            return serialization.loads(body, kind, encoding, accept={kind})
+            content_type, encoding, body = serialization.dumps(arguments, options.get("serializer") or task.serializer)
+            return serialization.loads(body, content_type, encoding, accept={content_type})
 
         def run(sent: _Arguments) -> None:
             try:
@@ -180,10 +187,11 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
 
 
 def _huey(put: Put, recording: Callable[[], Recording]) -> None:
-    """Its storage, which has the locks and results, is empty at the start of a run."""
+    """Replaces Huey's ``enqueue``, so that tasks are recorded and not sent. Huey's storage, which has the locks and results, is
+    empty at the start of a run."""
     api = import_module("huey.api")
     in_memory = import_module("huey.storage").MemoryStorage
-    plain = api.Huey.enqueue
+    original = api.Huey.enqueue
     storages: WeakKeyDictionary[Recording, dict[str, object]] = WeakKeyDictionary()
 
     def storage_of(huey: Any) -> object:
@@ -191,7 +199,7 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
 
     def enqueue(huey: Any, task: Any) -> object:
         if huey.immediate or not isinstance(task, api.Task):  # a group comes here again with each of its tasks
-            return plain(huey, task)
+            return original(huey, task)
         function = inspect.getclosurevars(type(task).execute).nonlocals.get("func", task.execute)
         delay_s = round((task.eta - huey._get_timestamp()).total_seconds()) if task.eta else 0.0
         shown = _by_name(function, task.args, task.kwargs)
@@ -206,10 +214,10 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
 
 
 def _rq(put: Put, recording: Callable[[], Recording]) -> None:
-    def noting(plain: Any, *, is_soon: bool) -> Callable[..., object]:
+    def noting(original: Any, *, is_soon: bool) -> Callable[..., object]:
         def enqueue(queue: Any, job: Any, *more: Any, **options: Any) -> object:
             if not queue.is_async:
-                return plain(queue, job, *more, **options)
+                return original(queue, job, *more, **options)
             shown = _by_name(None, job.args, job.kwargs)
             delay_s = 0.0 if is_soon else _delay_until(more[0] if more else options["datetime"])
             (args, kwargs), unsent = _delivered((job.args, job.kwargs), _pickled)
@@ -220,9 +228,9 @@ def _rq(put: Put, recording: Callable[[], Recording]) -> None:
 
         return enqueue
 
-    kind = sys.modules["rq.queue"].Queue
-    put(kind, "enqueue_job", noting(kind.enqueue_job, is_soon=True))
-    put(kind, "schedule_job", noting(kind.schedule_job, is_soon=False))
+    queue_class = sys.modules["rq.queue"].Queue
+    put(queue_class, "enqueue_job", noting(queue_class.enqueue_job, is_soon=True))
+    put(queue_class, "schedule_job", noting(queue_class.schedule_job, is_soon=False))
 
 
 def _dramatiq(put: Put, recording: Callable[[], Recording]) -> None:
@@ -240,8 +248,8 @@ def _dramatiq(put: Put, recording: Callable[[], Recording]) -> None:
         _queue(message.actor_name, shown, run, delay_s, obstacle)
         return message
 
-    for kind in _subclasses(sys.modules["dramatiq.broker"].Broker):
-        put(kind, "enqueue", enqueue)
+    for broker_class in _subclasses(sys.modules["dramatiq.broker"].Broker):
+        put(broker_class, "enqueue", enqueue)
 
 
 def _dramatiq_retries(options: Mapping[str, Any], error: Exception) -> object:
@@ -250,7 +258,7 @@ def _dramatiq_retries(options: Mapping[str, Any], error: Exception) -> object:
     return options["retry_when"](0, error) if options.get("retry_when") else options.get("max_retries") != 0
 
 
-def _subclasses(kind: type[object]) -> Iterator[type[object]]:
-    for one in kind.__subclasses__():
-        yield one
-        yield from _subclasses(one)
+def _subclasses(cls: type[object]) -> Iterator[type[object]]:
+    for subclass in cls.__subclasses__():
+        yield subclass
+        yield from _subclasses(subclass)

@@ -19,7 +19,7 @@ _OBJECTS_MAX = 10_000
 
 
 class Reached:
-    """Objects and globals that the code of ``ports`` uses, if they are defined in the modules ``roots``."""
+    """Finds the objects and globals that the stand-ins ``ports`` use, as far as they are defined in the modules ``roots``."""
 
     def __init__(self, ports: Iterable[Any], roots: Collection[str]) -> None:
         self._roots = roots
@@ -50,8 +50,8 @@ class Reached:
             attributes = getattr(value, "__dict__", {})
             self.ids.add(id(attributes))
             yield from attributes.values()
-            for kind in type(value).__mro__:
-                yield from (part for part in vars(kind).values() if isinstance(part, FunctionType))
+            for cls in type(value).__mro__:
+                yield from (part for part in vars(cls).values() if isinstance(part, FunctionType))
 
     def _function(self, function: FunctionType) -> Iterator[Any]:
         names = function.__globals__

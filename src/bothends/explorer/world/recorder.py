@@ -22,16 +22,17 @@ T = TypeVar("T")
 BOUNDARIES_MAX = 20_000
 """Largest number of boundaries in one run. A case with a few events has some hundreds."""
 ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone", "waits", "starts")
-"""Kinds of occurrences after which the user's code begins anew."""
+"""The kinds of timeline events after which the user's code begins a new attempt."""
 
 
 class Runaway(BaseException):
-    """Raised for a run that does not end."""
+    """Raised to stop a simulated run that does not come to an end."""
 
 
 @dataclass(frozen=True, slots=True)
 class Occurrence:
-    """An event between boundaries, such as a crash, a start or an outcome. ``after`` is the number of boundaries before it."""
+    """An event in a run's timeline that is not a fault boundary, such as a crash, a restart or a message's outcome. ``after``
+    is the number of boundaries before it."""
 
     after: int
     process: str
@@ -46,7 +47,7 @@ class Occurrence:
 
 @dataclass(frozen=True, slots=True)
 class GivenUp:
-    """A message that became a dead letter."""
+    """Describes why a message became a dead letter during a run."""
 
     reason: str
     error: str
@@ -57,10 +58,11 @@ class GivenUp:
 
 
 class Recording:
-    """The boundaries of one run. ``plan`` holds the faults by number of boundary.
+    """Records the boundaries and events of one run, and decides where a fault is injected. ``plan`` holds the faults by number
+    of boundary.
 
-    With ``detailed``, each boundary that the user's code causes has its line. ``is_users`` returns whether a file belongs
-    to the user.
+    With ``detailed``, each boundary that the user's code causes has its source line. ``is_users`` returns whether a file
+    belongs to the user.
     """
 
     def __init__(self, plan: Plan, *, detailed: bool = False, is_users: Callable[[str], bool] = lambda _: False) -> None:
@@ -68,7 +70,7 @@ class Recording:
         self.most = BOUNDARIES_MAX
         self.boundaries: list[Boundary] = []
         self.places: dict[int, Place] = {}
-        """The place of each boundary that has its line, by number."""
+        """The user's call stack at each boundary that has a source line, by boundary number."""
         self.occurrences: list[Occurrence] = []
         self.applied: list[Boundary] = []
         """The boundaries at which a fault has happened."""
@@ -93,7 +95,7 @@ class Recording:
         """The first boundary of each job's last run. That run is not disturbed: if it were late, it might rightly do the work
         of a next one."""
         self.follow_ups_from: int | None = None
-        """The first boundary of a follow-up task. Those are not disturbed."""
+        """The number of the first boundary of a follow-up task. No fault is injected into those tasks."""
         self.followed: set[int] = set()
         """The boundaries that have queued a follow-up whose steps are compared in their place."""
         self.not_followed: dict[str, str] = {}
@@ -103,24 +105,25 @@ class Recording:
         self.passed_s: Callable[[], float] = lambda: 0.0
         """Returns the simulated seconds since the run began."""
         self.reached_s: dict[int, float] = {}
-        """That time for each boundary, by number."""
+        """The simulated seconds since the run began at each boundary, by boundary number."""
         self.meet: Callable[[], None] = lambda: None
-        """Handles the other message of a meeting. It is called in a thread of its own."""
+        """Handles the second message of a race. It is called in a thread of its own."""
         self.fire_timers: Callable[[], None] = lambda: None
         self.between_attempts: Callable[[], None] = lambda: None
-        """Is called from the first fault on."""
+        """A hook that is called between two attempts, from the first fault on."""
         self.loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
-        """Returns the event loop of the party that has the turn."""
+        """Returns the event loop of the message whose turn it is."""
         self.beside: Beside | None = None
-        """The other message of a meeting, once it has begun."""
+        """The thread of the second message of a race, once it has begun."""
         self.is_beside = False
-        """Whether that message has the turn."""
+        """Whether it is the second message's turn."""
         self._aside: tuple[str, str, bool, Where | None] = ("", "", False, None)
-        """What the party without the turn was doing."""
+        """The ``consumer``, ``message``, ``running`` and ``handler`` of the message that is waiting for its turn."""
         self.is_moot = False
-        """Whether the other message has to wait for this one, so that the two cannot run at the same time."""
+        """Whether the run is abandoned, as when the second message has to wait for the first, so that the two cannot run
+        concurrently."""
         self.has_stalled = False
-        """Whether it has waited for something other than the database."""
+        """Whether the second message has waited for something other than the database."""
         self.has_lost_thread = False
         """Whether the code has waited in vain for a thread that the check has ended."""
         self.accepted: set[str] = set()
@@ -130,7 +133,7 @@ class Recording:
         self._members: dict[str, tuple[str, ...]] = {}
 
     def resume(self, before: Recording) -> None:
-        """Continues from the state of ``before``, whose boundaries and names this run shares."""
+        """Continues from the recording ``before``: copies its boundaries, events and message names into this one."""
         self.boundaries = list(before.boundaries)
         self.reached_s = dict(before.reached_s)
         self.occurrences = list(before.occurrences)
@@ -141,10 +144,10 @@ class Recording:
 
     def name(self, source: str, id: str, type: str) -> str:
         """Returns a message's name, such as ``order.paid #1``. All copies have the same name."""
-        found = self._names.get((source, id))
-        if found is None:
-            found = self._names[(source, id)] = f"{type} #{len(self._names) + 1}"
-        return found
+        name = self._names.get((source, id))
+        if name is None:
+            name = self._names[(source, id)] = f"{type} #{len(self._names) + 1}"
+        return name
 
     def together(self, names: Sequence[str]) -> str:
         """Returns one name for messages that are handled together."""
@@ -168,8 +171,8 @@ class Recording:
         users: bool = False,
         durable: bool = False,
     ) -> T:
-        """Calls ``do()``, unless the plan has a fault here. ``fail()`` makes the error for a fault that makes the action
-        fail."""
+        """Records an action, and performs it by calling ``do()``, with the fault that the plan has for it. ``fail()`` returns
+        the error for a fault that makes the action fail."""
         fault = self.arrive(kind, text, users=users, durable=durable)
         if fault is None:
             return do()
@@ -241,7 +244,7 @@ class Recording:
         return fault
 
     def take_turns(self, *, to_the_end: bool = False) -> None:
-        """Lets the other message of a meeting begin, or go on if it no longer waits for a lock. Raises Crash if it cannot."""
+        """Lets the second message of a race begin, or continue if it no longer waits for a lock. Raises Crash if it cannot."""
         if self.is_beside or self.dead or self.over:
             return
         if self._is_meeting:
@@ -265,7 +268,7 @@ class Recording:
         self._aside, self.is_beside = here, not self.is_beside
 
     def give_up(self) -> NoReturn:
-        """Ends a run without a result, as when its two messages cannot be handled at the same time."""
+        """Abandons the run without a result by raising Crash, as when its two messages cannot be handled concurrently."""
         self.is_moot, self.over = True, not self.is_beside  # the second one still closes its connections
         raise Crash
 
@@ -274,7 +277,7 @@ class Recording:
         return self.plan[self.applied[-1].number] if self.applied else None
 
     def die(self) -> None:
-        """Marks the process as dead, so that none of its code passes a boundary any more."""
+        """Simulates a crash: marks the process as dead, so that each further boundary raises too, and raises Crash."""
         self.dead = True
         self.note("dies", "dies")
         raise Crash
@@ -293,28 +296,28 @@ class Recording:
         )
 
     def note_error(self, error: BaseException) -> None:
-        """Records an error that leaves a function of the user's."""
+        """Records an error that a function of the user's has raised, with its source line."""
         self.raised_at = self.line_of(error)
         first_line = str(error).partition("\n")[0]
         self.note("raises", f"{type(error).__name__}: {first_line}")
 
     def in_order(self) -> Iterator[Boundary | Occurrence]:
         """Returns boundaries and occurrences in the order in which they happened."""
-        next_one = 0
+        index = 0
         for boundary in self.boundaries:
-            while next_one < len(self.occurrences) and self.occurrences[next_one].after <= boundary.number:
-                yield self.occurrences[next_one]
-                next_one += 1
+            while index < len(self.occurrences) and self.occurrences[index].after <= boundary.number:
+                yield self.occurrences[index]
+                index += 1
             yield boundary
-        yield from self.occurrences[next_one:]
+        yield from self.occurrences[index:]
 
     def line_of(self, error: BaseException) -> Where | None:
         """Returns the innermost line of the user's code in the traceback of ``error``."""
-        found = None
+        where = None
         for frame, line in traceback.walk_tb(error.__traceback__):
             if self._is_users(frame.f_code.co_filename):
-                found = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
-        return found
+                where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
+        return where
 
     def _where(self) -> Where | None:
         return users_line(self._is_users, self.loop()) or self.handler

@@ -43,17 +43,18 @@ _LOCKING = re.compile(r"^\s*with\b|\.acquire\(|\.get\((\)|timeout=|block=|True\b
 _SLEEPING = re.compile(r"sleep\(")
 _EXPLORER = os.path.dirname(os.path.dirname(__file__))
 _DIRECTING = {__file__, os.path.join(_EXPLORER, "runs.py"), os.path.join(_EXPLORER, "world", "turns.py")}
-"""A thread with one of these files on its stack takes turns, or does the run."""
+"""The files that drive a run. A thread with one of them on its stack is either scheduled here, or is the one that does the
+run."""
 
 
 class Until(enum.Enum):
-    """What ends a wait, besides its condition."""
+    """The kind of time limit that ends a thread's wait if its condition is not met first."""
 
     SLEPT = enum.auto()
     TIMEOUT = enum.auto()
     """A simulated timeout."""
     REAL_TIMEOUT = enum.auto()
-    """That of a library, which may wait for a thread of its own. No simulated time passes meanwhile."""
+    """A library's timeout, in real time, since it may wait for a thread of its own. No simulated time passes meanwhile."""
     TURN = enum.auto()
 
 
@@ -62,22 +63,22 @@ class _Wait(NamedTuple):
     is_met: Callable[[], bool]
     timeout_s: float = math.inf
     due_s: float = math.inf
-    """By the simulated clock."""
+    """When the wait ends, by the simulated clock."""
     began_s: float = 0.0
-    """By the real clock."""
+    """When the wait began, by the real clock."""
 
 
 @dataclass(eq=False, slots=True)
 class Actor:
-    """A thread, or a job of a thread pool. It runs while it has no ``wait``."""
+    """A thread, or a job of a thread pool, that takes turns under the scheduler. It runs while it has no ``wait``."""
 
     ident: int | None = None
     wait: _Wait | None = None
     is_done: bool = False
     gate: threading.Lock = field(default_factory=threading.Lock)
-    """Released to wake it."""
+    """A lock that is released to wake the thread."""
     place: tuple[object, float] = (None, 0.0)
-    """The instruction at which it was last seen, and since when."""
+    """The instruction at which the thread was last seen, and since when."""
     may_sleep: bool = True
 
 
@@ -90,7 +91,8 @@ def frames_from(frame: FrameType | None) -> Iterator[FrameType]:
 
 
 class Scheduler:
-    """``first`` is the handler's own thread, which has the turn. ``_lock`` guards the other fields."""
+    """Lets the threads of one handler run one at a time in a fixed order. ``first`` is the handler's own thread, which has the
+    first turn. ``_lock`` guards the other fields."""
 
     def __init__(self, clock: Clock, recording: Recording) -> None:
         self._clock = clock
@@ -101,13 +103,13 @@ class Scheduler:
         self.polls = 0
         """How often ``first`` has let the others run without saying what it waits for."""
         self.error: BaseException | None = None
-        """Raised in each thread that waits."""
+        """The error to raise in each thread that waits, once the run must end."""
         self._queue = [self.first]
         self._holder: Actor | None = self.first
         self._since_s = perf_counter()
         self._waits = 0
         self._is_ending = self._has_others = False
-        self._strangers: tuple[object, float] = (None, 0.0)
+        self._unscheduled_positions: tuple[object, float] = (None, 0.0)
 
     def add(self, may_begin: Callable[[], bool]) -> Actor:
         actor = Actor(wait=_Wait(Until.TURN, may_begin))
@@ -118,7 +120,7 @@ class Scheduler:
         return actor
 
     def begin(self, actor: Actor) -> None:
-        """Blocks until its first turn. Raises Crash and Runaway."""
+        """Blocks the calling thread, ``actor``, until its first turn. Raises Crash and EndlessRun."""
         actor.ident = threading.get_ident()
         self._await_turn(actor)
 
@@ -129,12 +131,14 @@ class Scheduler:
             self._choose()
 
     def wait(self, actor: Actor, until: Until, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
-        """Gives up the turn until ``is_met()`` or the timeout, and returns the former. Raises Crash and Runaway."""
+        """Gives up the thread's turn until ``is_met()`` or the timeout, and returns whether the condition is met. Raises Crash
+        and EndlessRun."""
         timeout_s = math.inf if timeout_s is None else max(0.0, timeout_s)
         due_s = self._clock.passed_s + timeout_s if until in (Until.SLEPT, Until.TIMEOUT) else math.inf
         with self._lock:
             if actor is self.first:
-                self.polls += until is Until.SLEPT
+                if until is Until.SLEPT:
+                    self.polls += 1
                 self._waits += 1
             if self._waits > WAITS_MAX:
                 self.error = self.error or Runaway(
@@ -143,12 +147,13 @@ class Scheduler:
             self._leave(actor)
             self._queue.append(actor)
             actor.wait = _Wait(until, is_met, timeout_s, due_s, perf_counter())
-            self._strangers = (None, 0.0)
+            self._unscheduled_positions = (None, 0.0)
         self._await_turn(actor)
         return is_met()
 
     def give_last_turns(self) -> None:
-        """Lets the others run until they end, wait for something, or sleep a second time. Raises Crash and Runaway."""
+        """After the handler has returned, lets its other threads run until they end, wait for something, or sleep a second
+        time. Raises Crash and EndlessRun."""
         self._is_ending = True
         self.first.ident = threading.get_ident()
         self.wait(self.first, Until.TURN, self._is_at_rest, LAST_TURN_S)
@@ -183,7 +188,8 @@ class Scheduler:
             if perf_counter() - self._since_s < TURN_S and not _is_locked_out(holder):
                 return
             self._holder = None
-            self.polls += holder is self.first
+            if holder is self.first:
+                self.polls += 1
         chosen = next(filter(self._is_ready, self._queue), None) or self._pass_time()
         if chosen is not None:
             chosen.may_sleep &= not (self._is_ending and chosen.wait is not None and chosen.wait.until is Until.SLEPT)
@@ -209,31 +215,32 @@ class Scheduler:
         return wait.due_s
 
     def _pass_time(self) -> Actor | None:
-        """Moves the clock to the first timeout and returns whose that is, unless a thread may still do something before."""
+        """Advances the simulated clock to the earliest timeout, and returns the thread that waits for it. Returns None if
+        another thread may still do something before then."""
         running = [actor for actor in self._queue if actor.wait is None or actor.wait.until is Until.REAL_TIMEOUT]
         actor = min(self._queue, key=self._due_s)
         wait = actor.wait
         if wait is None or self._due_s(actor) == math.inf:
-            if self._has_others and not running and not self._is_ending and not self._strangers_work(is_patient=True):
+            if self._has_others and not running and not self._is_ending and not self._unscheduled_threads_work(is_patient=True):
                 self.error = Runaway("the code waits for ever, for a thread that has ended or waits too")
             return None
         waited_s = perf_counter() - wait.began_s
         if wait.until is Until.TIMEOUT:
-            has_sleeper = any(one.wait is not None and one.wait.until is Until.SLEPT for one in self._queue)
-            is_patient = self._has_others and not has_sleeper  # no answer can come but a stranger's
-            is_early = waited_s < wait.timeout_s and (bool(running) or self._strangers_work(is_patient=is_patient))
-        elif not all(one.wait is None and _is_locked_out(one) for one in running):
+            has_sleeper = any(other.wait is not None and other.wait.until is Until.SLEPT for other in self._queue)
+            is_patient = self._has_others and not has_sleeper  # Only a thread outside of the scheduler can still end this wait.
+            is_early = waited_s < wait.timeout_s and (bool(running) or self._unscheduled_threads_work(is_patient=is_patient))
+        elif not all(other.wait is None and _is_locked_out(other) for other in running):
             is_early = waited_s < min(wait.timeout_s, TURN_S)
         else:
-            is_early = waited_s < min(wait.timeout_s, _POLL_S) and self._strangers_work(only_users=True)
+            is_early = waited_s < min(wait.timeout_s, _POLL_S) and self._unscheduled_threads_work(only_users=True)
         if is_early:
             return None
         self._clock.forward(wait.due_s - self._clock.passed_s)
         return actor
 
-    def _strangers_work(self, *, is_patient: bool = False, only_users: bool = False) -> bool:
-        """Returns whether a thread that takes no turns, such as one from before the check, runs the user's code or has just
-        moved. With ``is_patient``, a sleep counts as work, and a thread must rest for a whole turn."""
+    def _unscheduled_threads_work(self, *, is_patient: bool = False, only_users: bool = False) -> bool:
+        """Returns whether a thread outside of the scheduler, such as one from before the check, runs the user's code or has
+        just made progress. With ``is_patient``, a sleep counts as work, and a thread must be idle for a whole turn."""
         tops = []
         is_busy = False
         for top in sys._current_frames().values():
@@ -244,11 +251,11 @@ class Scheduler:
                 tops.append(top)
                 is_busy |= has_users and not _waits(top) and (is_patient or not _is_at(top, _SLEEPING))
         places = [(id(top), top.f_lasti) for top in tops]
-        if places != self._strangers[0]:
-            self._strangers = places, perf_counter()
+        if places != self._unscheduled_positions[0]:
+            self._unscheduled_positions = places, perf_counter()
         are_idle_workers = all(top.f_globals.get("__name__") == "concurrent.futures.thread" for top in tops)
         rest_s = TURN_S if is_patient and not are_idle_workers else _LOOK_S
-        return is_busy or (bool(tops) and perf_counter() - self._strangers[1] < rest_s)
+        return is_busy or (bool(tops) and perf_counter() - self._unscheduled_positions[1] < rest_s)
 
 
 def _is_at(frame: FrameType, pattern: re.Pattern[str]) -> bool:
@@ -260,7 +267,8 @@ def _waits(top: FrameType) -> bool:
 
 
 def _is_locked_out(actor: Actor) -> bool:
-    """Returns whether a thread stays at a line that takes a lock, or in an idle event loop. Python does not tell who waits."""
+    """Returns whether a thread seems blocked: it stays at a line that takes a lock, or in an idle event loop. This is a guess,
+    since Python does not expose which threads wait."""
     if (frame := sys._current_frames().get(actor.ident or 0)) is None or frame.f_code.co_filename.startswith(_EXPLORER):
         return False
     place = frame.f_code, frame.f_lasti

@@ -22,7 +22,8 @@ _BETWEEN_TASKS = tuple(
 
 
 class Sleeps:
-    """``pass_on`` lets the other tasks run once. ``passed_s`` reads the clock, and ``forward`` moves it."""
+    """Implements ``asyncio.sleep`` on the simulated clock. ``pass_on`` lets the other tasks run once. ``passed_s`` reads the
+    clock, and ``forward`` advances it."""
 
     def __init__(
         self,

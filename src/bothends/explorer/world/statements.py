@@ -21,7 +21,7 @@ _COMMENT = re.compile(r"\s*(--[^\n]*\n|/\*.*?\*/)\s*", re.DOTALL)
 _TABLE = re.compile(r'\b(?:from|join|into|update)\s+([\w."]+)', re.IGNORECASE)
 _TEXT_MAX = 100
 _COLUMNS = re.compile(r"^(select) [^()]{40,}? (from )", re.IGNORECASE)
-"""The list of columns that an ORM writes, which would push the table and the condition out of a report."""
+"""Matches the list of columns that an ORM writes, which would push the table and the condition out of a report."""
 _JOINED = re.compile(r"""(\bbothends_|"?\bbothends"?\.)(inbox|outbox|consumer|timers)|\.inbox \(consumer, source, id, hash\b""")
 """Statements that ``inbox.add``, ``outbox.add`` and ``timers`` make on the user's connection."""
 
@@ -87,17 +87,18 @@ def writes(text: str) -> bool:
 
 
 def may_write(text: str) -> bool:
-    """Also counts a SELECT that only calls a stored function."""
+    """Returns whether the SQL ``text`` may change data: it is a write, or a SELECT that only calls a stored function."""
     return writes(text) or _FUNCTION.match(text) is not None
 
 
 def is_housekeeping(text: str) -> bool:
-    """Returns whether a framework sends this for itself: to set up or test a connection, or for a savepoint."""
+    """Returns whether a framework sends the SQL ``text`` for itself: to set up or test a connection, or for a savepoint."""
     return _HOUSEKEEPING.match(text) is not None
 
 
 def is_formatting(text: str) -> bool:
-    """Returns whether Django only has SQLite quote the parameters of a statement, for its log. That cannot fail."""
+    """Returns whether the SQL ``text`` is the query with which Django has SQLite quote parameters for its log. That query
+    cannot fail."""
     return text.startswith("SELECT QUOTE(?)")
 
 
@@ -107,7 +108,7 @@ def touches_timer(text: str) -> bool:
 
 
 def tables_in(text: str) -> set[str]:
-    """Returns the names that follow FROM, JOIN, INTO and UPDATE."""
+    """Returns the table names in the SQL ``text``: those that follow FROM, JOIN, INTO and UPDATE."""
     return {name.replace('"', "").lower() for name in _TABLE.findall(text)}
 
 

@@ -33,7 +33,7 @@ from bothends.testing.patches import replacing
 __all__ = ["THREAD_ENDS", "scheduling"]
 
 THREAD_ENDS = "a thread ends with "
-"""Begins the line of a story in which an error leaves a thread, or a job of a pool."""
+"""The prefix of the timeline line for an error that leaves a thread, or a job of a pool."""
 _STANDARD = sysconfig.get_path("stdlib")
 _PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
 _WRAPPERS = (__file__, clients.__file__, leftovers.__file__)
@@ -42,32 +42,34 @@ _LOOK_S = 0.05
 
 
 class Scene(Protocol):
+    """The parts of a simulation that thread scheduling needs."""
+
     recording: Recording
-    """That of the current run."""
+    """The recording of the current run."""
     clock: Clock
     guard: OutsideGuard
 
 
 @dataclass(eq=False, slots=True)
 class _Started:
-    """A thread or a job of the user's."""
+    """A thread, or a job of a thread pool, that the user's code has started."""
 
     work: threading.Thread | Job
     actor: Actor
     where: Where
     polls: int
-    """Those of its scheduler, when it was started."""
+    """The scheduler's ``polls`` count when this thread was started."""
     pool: ThreadPoolExecutor | None = None
     is_awaited: bool = False
-    """Whether it was joined, has passed a signal, or has done nothing that a crash could lose."""
+    """Whether the thread was joined, has passed a signal, or has done nothing that a crash could lose."""
     has_signalled: bool = False
     ended: threading.Lock = field(default_factory=threading.Lock)
-    """Held until it is done."""
+    """A lock that is held until the thread is done."""
 
 
 @dataclass(eq=False, slots=True)
 class _Team:
-    """The threads of one run of a handler."""
+    """The threads that one run of a handler has started, with their scheduler."""
 
     scheduler: Scheduler
     started: list[_Started] = field(default_factory=list)
@@ -85,7 +87,8 @@ class _OfThread(threading.local):
 
 @contextmanager
 def scheduling(scene: Scene, modules: Iterable[ModuleType]) -> Iterator[None]:
-    """Enter it before ``clients.watched``, which must see the user's own calls."""
+    """Patches ``threading`` and ``time.sleep`` within the block, so that the user's threads take turns under a scheduler. Enter
+    it before ``clients.watched``, which must see the user's own calls."""
     threads = _Threads(scene)
     with replacing() as put:
         for module in (time, *modules):
@@ -110,11 +113,13 @@ def scheduling(scene: Scene, modules: Iterable[ModuleType]) -> Iterator[None]:
             threads.is_over = True
 
 
-def _with_plain(method: Callable[..., Any], plain: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda *arguments, **options: method(plain, *arguments, **options)
+def _with_plain(method: Callable[..., Any], original: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda *arguments, **options: method(original, *arguments, **options)
 
 
 class _Threads:
+    """The replacements for the methods that start threads and wait for them, which put the user's threads under a scheduler."""
+
     def __init__(self, scene: Scene) -> None:
         self._scene = scene
         self.plain_sleep = time.sleep
@@ -123,11 +128,11 @@ class _Threads:
         self._plain_join = threading.Thread.join
         self._own = _OfThread()
         self._teams: dict[bool, _Team] = {}
-        """By whether they serve the second of two simultaneous messages."""
+        """The thread groups, by whether they serve the second of two concurrent messages."""
 
     def _find_team(self) -> _Team | None:
-        own = self._own
-        return own.team if own.started is not None or own.team in self._teams.values() else None
+        local = self._own
+        return local.team if local.started is not None or local.team in self._teams.values() else None
 
     def _takes_part(self) -> bool:
         return self._scene.guard.is_up() and self._scene.guard.is_own_thread() and not self._own.is_starting
@@ -135,7 +140,8 @@ class _Threads:
     # Starting
 
     def _add(self, work: threading.Thread | Job, may_begin: Callable[[], bool]) -> tuple[_Team, _Started] | None:
-        """Returns None unless a handler's synchronous code starts ``work`` by itself."""
+        """Registers a thread or pool job with the handler's scheduler, and returns its group and its record. Returns None
+        unless a handler's synchronous code starts ``work`` directly."""
         recording = self._scene.recording
         if not (self._takes_part() and recording.running) or asyncio._get_running_loop() is not None:
             return None
@@ -172,7 +178,9 @@ class _Threads:
 
     def submit(self, plain: Callable[..., Future[Any]], pool: ThreadPoolExecutor, job: Any, /, *more: Any, **named: Any) -> Any:
         team = self._find_team()
-        ahead = [one.actor for one in team.started if one.pool is pool and not one.actor.is_done] if team else []
+        ahead = (
+            [started.actor for started in team.started if started.pool is pool and not started.actor.is_done] if team else []
+        )
         added = self._add(job, lambda: _is_free(pool, ahead)) if isinstance(job, Job) else None
         if added is None:
             return plain(pool, job, *more, **named)
@@ -184,11 +192,11 @@ class _Threads:
         return future
 
     def _end_job(self, team: _Team, started: _Started, future: Any) -> None:
-        """Calls the future's other callbacks first, since they belong to the job's turn."""
-        own = self._own
-        before = own.team, own.started
+        """Ends the turn of a finished pool job. It calls the future's other callbacks first, since they belong to that turn."""
+        local = self._own
+        before = local.team, local.started
         if started.actor.ident == threading.get_ident():  # else another thread cancels it
-            own.team, own.started = team, started
+            local.team, local.started = team, started
         callbacks = future._done_callbacks[1:]
         del future._done_callbacks[1:]
         try:
@@ -196,13 +204,13 @@ class _Threads:
                 with suppress(Crash, Runaway):  # it would end the pool's thread
                     future.add_done_callback(callback)
         finally:
-            own.team, own.started = before
+            local.team, local.started = before
             _finish(team, started)
 
     def _run(self, team: _Team, started: _Started, function: Callable[[], object]) -> object:
-        own = self._own
-        own.team = team
-        own.started = started
+        local = self._own
+        local.team = team
+        local.started = started
         self._scene.guard.started(threading.current_thread())  # a pool's thread may be older than the check
         try:
             team.scheduler.begin(started.actor)
@@ -213,11 +221,11 @@ class _Threads:
         except Exception as error:
             recording = self._scene.recording
             if recording.applied or started.pool is None:
-                said = f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
-                recording.note("tells" if recording.applied else "logs", THREAD_ENDS + said)
+                summary = f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
+                recording.note("tells" if recording.applied else "logs", THREAD_ENDS + summary)
             raise
         finally:
-            own.team = own.started = None
+            local.team = local.started = None
 
     def _run_thread(self, team: _Team, started: _Started, function: Callable[[], object]) -> None:
         recording = self._scene.recording
@@ -244,13 +252,14 @@ class _Threads:
         return time.perf_counter() + self._own.skipped_s
 
     def _wait(self, until: Until, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
-        own = self._own
+        local = self._own
         clock = self._scene.clock
-        team = self._find_team() or _Team(Scheduler(clock, Recording({})))  # no crash ends a wait that is alone
+        # A thread that has no group waits on an empty recording, so that no simulated crash ends its wait.
+        team = self._find_team() or _Team(Scheduler(clock, Recording({})))
         began_s = clock.passed_s
-        has_met = team.scheduler.wait(own.started.actor if own.started else team.scheduler.first, until, is_met, timeout_s)
+        has_met = team.scheduler.wait(local.started.actor if local.started else team.scheduler.first, until, is_met, timeout_s)
         if until is Until.TIMEOUT:
-            own.skipped_s += clock.passed_s - began_s if has_met else timeout_s or 0.0
+            local.skipped_s += clock.passed_s - began_s if has_met else timeout_s or 0.0
         while team.dying:
             self._plain_join(team.dying.pop(), LAST_TURN_S)
         return has_met
@@ -267,10 +276,10 @@ class _Threads:
             self._scene.clock.forward(seconds)
 
     def _choose_end(self, timeout_s: float | None, *, is_event: bool = False) -> Until | None:
-        """Returns how a wait of this thread ends, or None if it is left to Python.
+        """Returns which kind of timeout ends a wait of this thread, or None if the wait is left to Python.
 
-        Without a team, only a thread that takes no turns can end the wait, so its timeout is real. The exception is an event on
-        which the handler itself waits, since that is a way to sleep.
+        If the handler has started no threads, only a thread outside of the scheduler can end the wait, so its timeout is real.
+        The exception is an event on which the handler itself waits, since that is a way to sleep.
         """
         has_team = self._find_team() is not None
         if not self._takes_part() or not (has_team or (is_event and timeout_s is not None)):
@@ -314,12 +323,14 @@ class _Threads:
         return is_users(next((file for file in files if is_users(file) or file.startswith(_PACKAGE)), __file__))
 
     def _wait_while_alive(self, wait_a_little: Callable[[], bool]) -> None:
-        """Waits for a thread that takes no turns. Raises Crash if the check may have ended it, and it does not answer."""
+        """Waits for a thread outside of the scheduler by calling ``wait_a_little`` until it returns True. Raises Crash if the
+        check may have ended that thread, and it does not answer."""
         guard = self._scene.guard
         recording = self._scene.recording
         dead_s = 0.0
         while not wait_a_little():
-            dead_s += _LOOK_S * (recording.dead or self._has_ended_worker)
+            if recording.dead or self._has_ended_worker:
+                dead_s += _LOOK_S
             if dead_s >= LAST_TURN_S:
                 recording.has_lost_thread = True
                 guard.note(Action.LASTS, "waits for a thread that the check has ended", "", None)
@@ -340,7 +351,7 @@ class _Threads:
                 self._wait_while_alive(lambda: plain(thread, _LOOK_S) or not thread.is_alive())
             else:
                 plain(thread, timeout)
-        elif (started := next((one for one in team.started if one.work is thread), None)) is not None:
+        elif (started := next((entry for entry in team.started if entry.work is thread), None)) is not None:
             started.is_awaited = True
             self._wait(Until.TIMEOUT, lambda: started.actor.is_done, timeout)
         elif thread.ident is None or self._wait(Until.REAL_TIMEOUT, lambda: not thread.is_alive(), timeout):
@@ -348,7 +359,7 @@ class _Threads:
 
     def shut_down(self, plain: Callable[..., None], pool: ThreadPoolExecutor, wait: bool = True, **options: bool) -> None:
         team = self._find_team()
-        if team is None or not wait or not (jobs := [one.actor for one in team.started if one.pool is pool]):
+        if team is None or not wait or not (jobs := [started.actor for started in team.started if started.pool is pool]):
             plain(pool, wait, **options)
             return
         plain(pool, False, **options)
@@ -366,29 +377,33 @@ class _Threads:
         if team is None:
             return
         scheduler = team.scheduler
-        unfinished = [one for one in team.started if not one.actor.is_done]
-        forgotten = [one for one in team.started if one.actor.is_done and not one.is_awaited and one.polls == scheduler.polls]
+        unfinished = [started for started in team.started if not started.actor.is_done]
+        forgotten = [
+            started
+            for started in team.started
+            if started.actor.is_done and not started.is_awaited and started.polls == scheduler.polls
+        ]
         steps = len(recording.boundaries)
         was_running, recording.running = recording.running, True
         with suppress(Crash, Runaway):  # the handler's caller asks the recording
             scheduler.give_last_turns()
         recording.running = was_running
-        left = [one for one in unfinished if not one.actor.is_done or len(recording.boundaries) > steps]
+        left = [started for started in unfinished if not started.actor.is_done or len(recording.boundaries) > steps]
         self._has_ended_worker |= any(map(_is_idle, left))
         if not (guard.is_disturbed or recording.is_moot or scheduler.error):
-            for one in (*forgotten, *left):
-                if _is_idle(one) and len(recording.boundaries) == steps:
-                    guard.note(Action.LASTS, "a thread that waits for more work", "", one.where)
+            for started in (*forgotten, *left):
+                if _is_idle(started) and len(recording.boundaries) == steps:
+                    guard.note(Action.LASTS, "a thread that waits for more work", "", started.where)
                 else:
-                    guard.note_left(one.work, one.where)
+                    guard.note_left(started.work, started.where)
         scheduler.error = Crash()
-        self._teams = {key: one for key, one in self._teams.items() if one is not team}
-        for one in team.started:
-            job = one.work if isinstance(one.work, Job) else one.work.run
-            if not one.ended.acquire(timeout=LAST_TURN_S) and isinstance(job, Job):
+        self._teams = {key: other for key, other in self._teams.items() if other is not team}
+        for started in team.started:
+            job = started.work if isinstance(started.work, Job) else started.work.run
+            if not started.ended.acquire(timeout=LAST_TURN_S) and isinstance(job, Job):
                 job.end()
-            if isinstance(one.work, threading.Thread) and one.work.ident is not None:
-                one.work.join(LAST_TURN_S if one.actor.is_done else 0.0)
+            if isinstance(started.work, threading.Thread) and started.work.ident is not None:
+                started.work.join(LAST_TURN_S if started.actor.is_done else 0.0)
 
 
 def _is_idle(started: _Started) -> bool:
@@ -403,7 +418,8 @@ def _unless_crash(hook: Callable[[Any], object], ended: threading.ExceptHookArgs
 
 
 def _call_users_hook(error: Exception) -> None:
-    """Python's own hook and pytest's would only print the error, which the story has."""
+    """Passes a thread's ``error`` to ``threading.excepthook`` if the user has installed that hook. Python's own hook and
+    pytest's would only print the error, which the finding's timeline already has."""
     hook = threading.excepthook
     if isinstance(hook, partial) and hook.func is _unless_crash:
         hook = hook.args[0]
@@ -417,7 +433,7 @@ def _finish(team: _Team, started: _Started) -> None:
 
 
 def _is_free(pool: ThreadPoolExecutor, ahead: list[Actor]) -> bool:
-    """Returns whether the pool has a thread for the job behind those ``ahead``."""
+    """Returns whether ``pool`` has a free thread for a job that is queued behind the jobs ``ahead``."""
     ahead[:] = [actor for actor in ahead if not actor.is_done]
     return len(ahead) < len(pool._threads)
 

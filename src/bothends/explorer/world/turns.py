@@ -17,19 +17,20 @@ from bothends.explorer.world.boundaries import Crash
 __all__ = ["Beside", "Statement"]
 
 MEETING_S = 5.0
-"""Real seconds for one turn. It takes longer if it waits for a lock outside of the database."""
+"""Real seconds that one turn of the second message may take. It takes longer if it waits for a lock outside of the database."""
 _LOOK_S = 0.002
 
 
 class Statement(NamedTuple):
-    """A statement that is on its way to the server."""
+    """An SQL statement that is running on the server, with functions to see whether it waits for a lock and to cancel it."""
 
     is_blocked: Callable[[], bool]
     cancel: Callable[[], object]
 
 
 class Beside:
-    """The second message. ``_changed`` guards all fields; the first party calls every method except ``asking``."""
+    """Runs the second of two concurrent messages in a thread that takes turns with the first. ``_changed`` guards all fields.
+    The first message's thread calls every method except ``asking``."""
 
     def __init__(self, handle: Callable[[], None]) -> None:
         self._handle = handle
@@ -58,7 +59,8 @@ class Beside:
             return self._statement is not None and self._statement.is_blocked()
 
     def go_on(self, *, to_the_end: bool) -> bool:
-        """Gives the second message a turn. Returns False if that does not end in time, and raises the message's error."""
+        """Gives the second message a turn, until it is done or (without ``to_the_end``) waits for a database lock. Returns
+        False if the turn does not end in time. Raises the message's error."""
         until_s = time.perf_counter() + MEETING_S
         with self._changed:
             self._has_turn = True
@@ -76,7 +78,8 @@ class Beside:
 
     @contextmanager
     def asking(self, statement: Statement) -> Iterator[None]:
-        """Surrounds a statement of the second message. If that has lost its turn meanwhile, waits for the next one."""
+        """Surrounds an SQL statement of the second message. If the message lost its turn while the statement was blocked, it
+        then waits for its next turn."""
         with self._changed:
             self._statement = statement
         try:
@@ -87,7 +90,7 @@ class Beside:
                 self._changed.wait_for(lambda: self._has_turn or self._is_over)
 
     def end(self) -> None:
-        """Ends the thread, once the run is over."""
+        """Cancels a running statement of the second message, and waits for its thread to end, once the run is over."""
         with self._changed:
             self._is_over = True
             if self._statement is not None:

@@ -64,7 +64,8 @@ No sum of them equals a backoff."""
 
 
 def _is_locked_out(error: BaseException | None, store: Store) -> bool:
-    """Returns whether SQLite would have waited for the other worker's commit. On PostgreSQL a statement really waits."""
+    """Returns whether ``error`` means that SQLite would have waited for the other worker's commit. On PostgreSQL a statement
+    really waits."""
     return error is not None and fault_of(error) is StoreFault.CONTENTION and not store.dialect.many_writers
 
 
@@ -130,15 +131,17 @@ class Relaying(Relay):
         self._publish_until_stopped(_UntilIdle(idle, self._clock), 60.0, wake_up)
 
     def _check_tables(self, connection: Connection) -> None:
-        """Does nothing: the explorer has made the tables itself, and each statement would be one more place to crash."""
+        """Skips the relay's check of its tables: the checker has created them itself, and each statement would be one more
+        place to crash."""
 
     def _load_restores(self, executor: Executor) -> list[Restore]:
-        """Returns none: a state that the explorer puts back is no backup."""
+        """Reports no database restores to the relay, since resetting the database between runs is not a restore from a
+        backup."""
         return []
 
 
 class ExploredIntake:
-    """One consumer in one simulated worker process."""
+    """One consumer in a simulated worker process. It runs the real handling code step by step, and injects delivery faults."""
 
     def __init__(
         self,
@@ -213,8 +216,8 @@ class ExploredIntake:
         self._subscription.poll(0, 0.0)
 
     def ask(self, steps: Steps[T]) -> T:
-        """Runs the worker's maintenance statements on a connection of their own. Tries again if the database is
-        unavailable."""
+        """Runs the worker's maintenance statements, ``steps``, on a connection of their own. It connects again if that
+        connection was lost."""
         pending: Any = steps
         if self._maintenance is None or not self._maintenance.usable():
             self._maintenance = self.store.connect(name=f"bothends {self.consumer.name} maintenance")
@@ -252,7 +255,10 @@ class ExploredIntake:
         record = next((r for r in (*self.waiting, *self.late) if name_of(self._recording, r) == message), None)
         if record is None:
             return False
-        (self.waiting if record in self.waiting else self.late).remove(record)
+        if record in self.waiting:
+            self.waiting.remove(record)
+        else:
+            self.late.remove(record)
         if (label := self._receive(record)) is not None:
             self._handle([(read(self.consumer, record), label)])
         return True
@@ -271,7 +277,8 @@ class ExploredIntake:
                 beside.runner.close()
 
     def _receive(self, record: Record) -> str | None:
-        """Returns the record's name, or None if the record is held back."""
+        """Records the delivery of ``record``, and applies the fault that is planned for it. Returns the record's name, or None
+        if the record is held back."""
         recording = self._recording
         recording.consumer = self.consumer.name
         label = recording.message = name_of(recording, record)
@@ -374,11 +381,11 @@ class ExploredIntake:
             self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, failure.error, where, refused)
             report = None if delivery.on_dead is None else delivery.on_dead.report
             if report is not None and report["state"] == "failed":
-                said = f"its on_dead function fails: {report['error']}"
-                self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, said, where, False)
+                error_text = f"its on_dead function fails: {report['error']}"
+                self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, error_text, where, False)
 
     def _drive(self, work: Batch | KeyRetry) -> None:
-        """Runs work to its end, on new connections if the database was unavailable."""
+        """Runs a batch or a key's retry to its end, again on a new connection if the database was unavailable."""
         for _ in range(DRIVES_MAX):
             runner = self.runner
             try:
@@ -454,7 +461,7 @@ class ExploredIntake:
     def _after(self, called: HandlerResult | None, labels: Sequence[str]) -> None:
         """Records the end of a handler's run: its outcome, and changes that it has left in memory."""
         if called is not None and isinstance(called.error, KeyboardInterrupt):
-            raise called.error  # the error was not meant for the handler
+            raise called.error  # A KeyboardInterrupt is meant for the check, not for the handler.
         together = self._recording.message
         if called is not None and called.error is not None:
             refused = isinstance(called.error, (Permanent, Transient, *self.consumer.retry.permanent))

@@ -41,17 +41,26 @@ _WAITING = (
     "{s}.relay_progress p where ((p.lanes >> {s}.lane(o.key, o.seq)) & 1) <> 0 order by p.id desc limit 1) c on true "
     "where c.hwm is null or o.seq > c.hwm or not pg_visible_in_snapshot(o.xid, c.snapshot)) "
 )
-"""Rows of the outbox that no relay has published."""
+"""A common table expression for the rows of the outbox that no relay has published."""
 
 
 class PostgresqlDatabase(Anchored):
+    """The scratch database of an exploration on PostgreSQL, created on the service's own server."""
+
     lease_s = LEASE_S
 
     def __init__(self, services: Sequence[Service], url: str, scene: Scene, token: str) -> None:
         self._services = services
         self._with_sessions = any(service.session_factory is not None for service in services)
         self._scratch = Scratch(url, token)
-        urls = {dsn(url), *(dsn(own) for s in services if (own := resolve(s).database_url) and own.startswith("postgresql"))}
+        urls = {
+            dsn(url),
+            *(
+                dsn(configured)
+                for s in services
+                if (configured := resolve(s).database_url) and configured.startswith("postgresql")
+            ),
+        }
         self._seam = Seam(scene, self._scratch.name, sorted(urls))
         self._raw = {s.schema: open_store(self._scratch.url, s.schema) for s in services}
         self._explored = {schema: ExploredPostgresqlStore(store, scene, self._seam) for schema, store in self._raw.items()}
@@ -60,7 +69,7 @@ class PostgresqlDatabase(Anchored):
         self._by_rows = True
         self._anchor: Connection
         self._driver: psycopg.Connection[Any] | None = None
-        """Makes the sessions for cases and invariants."""
+        """The connection behind the sessions that cases and invariants get."""
         self._engine: Any = None
 
     @contextmanager
@@ -90,7 +99,7 @@ class PostgresqlDatabase(Anchored):
         self.ask(_each("set lock_timeout = '30s'"))  # autovacuum, for instance, may lock a table that is emptied
 
     def _disconnect(self) -> None:
-        self._let_go_of_cases()
+        self._close_case_connection()
         for store in self._explored.values():
             for process in ("relay", "worker"):
                 store.end(process, died=False)
@@ -105,7 +114,7 @@ class PostgresqlDatabase(Anchored):
         if self._copies and not self._by_rows:
             return None
         number, self._copies = self._copies, self._copies + 1
-        self._let_go_of_cases()
+        self._close_case_connection()
         if number == 0:
             self._by_rows = self.ask(kept.can_replace_rows())
         if self._by_rows:
@@ -115,7 +124,7 @@ class PostgresqlDatabase(Anchored):
         return number
 
     def _clone(self, do: Callable[[], None]) -> None:
-        """Runs ``do`` while no other connection is open."""
+        """Calls ``do``, which copies a whole database, with all connections closed, and then connects again."""
         self._disconnect()
         do()
         self._connect()
@@ -123,7 +132,7 @@ class PostgresqlDatabase(Anchored):
 
     def restore(self, copy: int, *, noise: bool = False, afresh: bool = False) -> bool:
         self.drop_users()
-        self._let_go_of_cases()
+        self._close_case_connection()
         if not (self._by_rows and self.ask(kept.restoring(copy, noise=noise, afresh=afresh))):
             self._by_rows = self._by_rows and not copy
             if copy:
@@ -160,7 +169,7 @@ class PostgresqlDatabase(Anchored):
                 self._engine = create_engine("postgresql+psycopg://", creator=lambda: self._driver, poolclass=StaticPool)
         return self._driver
 
-    def _let_go_of_cases(self) -> None:
+    def _close_case_connection(self) -> None:
         engine, self._engine = self._engine, None
         if engine is not None:
             engine.dispose()
@@ -168,7 +177,7 @@ class PostgresqlDatabase(Anchored):
         if driver is not None:
             self._seam.let_go(driver)
 
-    # Asking
+    # Queries
 
     def store_of(self, service: Service) -> Store:
         return cast(Store, self._explored[service.schema])
@@ -184,18 +193,18 @@ class PostgresqlDatabase(Anchored):
         )
 
     def next_delayed_s(self, store: Store) -> float | None:
-        found = self._value(
+        seconds = self._value(
             store,
             _WAITING + "select extract(epoch from min(deliver_at) - clock_timestamp())::float8 from (select "
             "deliver_at from waiting union all select deliver_at from {s}.delayed) d",
         )
-        return None if found is None else max(0.0, float(found))
+        return None if seconds is None else max(0.0, float(seconds))
 
     def topics(self, store: Store) -> list[str]:
-        found = self.ask(
+        rows = self.ask(
             _rows(f"select topic from {table(store, 'outbox')} group by topic order by min(seq) limit {TOPICS_MAX}")
         )
-        return [str(row[0]) for row in found]
+        return [str(row[0]) for row in rows]
 
     def _value(self, store: Store, text: str) -> Any:
         return self.ask(_rows(text.replace("{s}", f'"{store.schema}"')))[0][0]

@@ -39,23 +39,24 @@ class _Table(NamedTuple):
     columns: str
     bytes: int
     digest: str | None
-    """Of its rows in their order. None if it has none."""
+    """A hash of the table's rows in their physical order. None if the table is empty."""
 
 
 def can_replace_rows() -> Steps[bool]:
     """Returns whether this role may restore rows with triggers and foreign keys off, and whether the database has no data
     except rows."""
-    found = yield Sql("select rolsuper from pg_roles where rolname = current_user")
-    if not found.rows[0][0]:
+    result = yield Sql("select rolsuper from pg_roles where rolname = current_user")
+    if not result.rows[0][0]:
         return False
-    found = yield Sql(
+    result = yield Sql(
         "select exists (select from pg_class c where c.relkind in ('m', 'f')) or exists (select from pg_largeobject_metadata)"
     )
-    return not found.rows[0][0]
+    return not result.rows[0][0]
 
 
 def keep(number: int) -> Steps[None]:
-    """Keeps all rows and sequences under ``number``."""
+    """Copies the rows of all tables and the values of all sequences, and creates the SQL function that restores them as copy
+    ``number``."""
     if number == 0:
         yield Sql(_SETUP, rows=False)
     tables = (
@@ -84,8 +85,8 @@ def keep(number: int) -> Steps[None]:
         ((last, called),) = (yield Sql(f"select last_value, is_called from {name}")).rows
         bumped = last + increment * _BUMP
         counted.append((name, last, called, bumped if least <= bumped <= most else last))
-    found = yield Sql(f"select {SCHEMA}.shape()")
-    yield Sql(_function(number, str(found.rows[0][0]), kept, counted), rows=False)
+    result = yield Sql(f"select {SCHEMA}.shape()")
+    yield Sql(_function(number, str(result.rows[0][0]), kept, counted), rows=False)
 
 
 def _digest(table: str) -> str:
@@ -93,8 +94,12 @@ def _digest(table: str) -> str:
 
 
 def _put_back(table: _Table, copy: str, afresh: str) -> str:
-    """Inserted rows fill the gaps of deleted ones, which may change the order in which a query without ORDER BY finds them.
-    ``afresh`` is called then, for a table of one page: only there is truncating sure to bring the order back."""
+    """Returns the PL/pgSQL that restores the rows of ``table`` from the table ``copy``, if they differ.
+
+    Inserted rows fill the gaps of deleted ones, which may change the order in which a query without ORDER BY finds them. If
+    that happens in a table of one page, the SQL expression ``afresh`` is called: only there is truncating sure to restore the
+    order.
+    """
     name, columns, size, digest = table
     if digest is None or not columns:
         return f"delete from only {name};"
@@ -123,11 +128,11 @@ def _function(number: int, shape: str, tables: Sequence[_Table], counted: Sequen
 
 
 def restoring(number: int, *, noise: bool, afresh: bool) -> Steps[bool]:
-    """Returns the statement that restores the copy ``number``.
+    """Restores the rows and sequences that were saved as copy ``number``.
 
-    The statement returns False if tables were created or altered since, which restoring rows cannot undo.
+    Returns False if tables were created or altered since, which restoring rows cannot undo.
     """
-    found = yield Sql(
+    result = yield Sql(
         f"select {SCHEMA}.restore_{number}(:noise::boolean, :afresh::boolean)", {"noise": noise, "afresh": afresh}
     )
-    return bool(found.rows[0][0])
+    return bool(result.rows[0][0])

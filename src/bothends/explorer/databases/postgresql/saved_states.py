@@ -29,25 +29,26 @@ Name = tuple[str, str]
 
 def names_of_tables() -> Steps[set[Name]]:
     """Returns (schema, name) of every table."""
-    found = yield Sql(_TABLES)
-    return {(row[1], row[2]) for row in found.rows}
+    result = yield Sql(_TABLES)
+    return {(row[1], row[2]) for row in result.rows}
 
 
 def tables(saved_state: SavedState, ours: Set[Name]) -> Steps[None]:
-    """Reads all rows of all tables that are not ``ours``. Raises TooManyRows for a table of more than ``ROWS_MAX`` rows.
+    """Reads the rows of the user's tables (all that are not in ``ours``) into ``saved_state``. Raises TooManyRows for a table
+    of more than ``ROWS_MAX`` rows.
 
-    An empty table takes no statement of its own, since a large project has a hundred of them.
+    Empty tables are detected with one shared query, since a large project has a hundred of them.
     """
-    found = yield Sql(_TABLES)
-    theirs = {oid: (schema, table) for oid, schema, table in found.rows if (schema, table) not in ours}
-    if not theirs:
+    result = yield Sql(_TABLES)
+    user_tables = {oid: (schema, table) for oid, schema, table in result.rows if (schema, table) not in ours}
+    if not user_tables:
         return
-    sources = {oid: f"{quoted(schema)}.{quoted(table)}" for oid, (schema, table) in theirs.items()}
-    all_columns = (yield Sql(_COLUMNS, {"tables": f"{{{','.join(map(str, theirs))}}}"})).rows
+    sources = {oid: f"{quoted(schema)}.{quoted(table)}" for oid, (schema, table) in user_tables.items()}
+    all_columns = (yield Sql(_COLUMNS, {"tables": f"{{{','.join(map(str, user_tables))}}}"})).rows
     columns_of = {oid: list(rows) for oid, rows in groupby(sorted(all_columns, key=itemgetter(3)), itemgetter(3))}
     filled = yield Sql(f"select array[{', '.join(f'exists (select from {source})' for source in sources.values())}]")
     shown: dict[int, tuple[str, dict[int, int]]] = {}
-    for (oid, (schema, table)), is_filled in zip(theirs.items(), filled.rows[0][0], strict=True):
+    for (oid, (schema, table)), is_filled in zip(user_tables.items(), filled.rows[0][0], strict=True):
         name = table if schema == "public" else f"{schema}.{table}"
         columns = columns_of.get(oid, [])
         rows = (yield Sql(f"select * from {sources[oid]} limit {ROWS_MAX + 1}")).rows if is_filled else []
@@ -59,16 +60,17 @@ def tables(saved_state: SavedState, ours: Set[Name]) -> Steps[None]:
 
 
 def _referring(saved_state: SavedState, shown: dict[int, tuple[str, dict[int, int]]]) -> Steps[None]:
-    """Adds foreign keys that refer to numbers from sequences, directly or through other tables."""
-    found = yield Sql(_REFERENCES)
+    """Marks foreign key columns in ``saved_state`` as generated if they refer to numbers from sequences, directly or through
+    other tables."""
+    result = yield Sql(_REFERENCES)
     before = -1
-    while before != len(saved_state.given_out):  # ends, since the set only grows, at most to all columns
+    while before != len(saved_state.given_out):  # The loop ends because the set only grows, at most to all columns.
         before = len(saved_state.given_out)
-        for source, from_columns, target, to_columns in found.rows:
+        for source, from_columns, target, to_columns in result.rows:
             if source not in shown or target not in shown:
                 continue
             (name, places), (other, others) = shown[source], shown[target]
-            for mine, theirs in zip(from_columns, to_columns, strict=True):
-                if (other, others[theirs]) in saved_state.given_out:
-                    saved_state.given_out.add((name, places[mine]))
-                    saved_state.refers[name, places[mine]] = other, others[theirs]
+            for from_column, to_column in zip(from_columns, to_columns, strict=True):
+                if (other, others[to_column]) in saved_state.given_out:
+                    saved_state.given_out.add((name, places[from_column]))
+                    saved_state.refers[name, places[from_column]] = other, others[to_column]

@@ -59,13 +59,14 @@ _OPEN: list[Scratch] = []
 
 
 def abandon_all() -> None:
-    """Drops all scratch databases, since the process ends at once."""
+    """Drops all open scratch databases. Called when the process is about to exit without its normal clean-up."""
     for scratch in _OPEN:
         scratch.abandon()
 
 
 class Scratch:
-    """The databases of one exploration on the server of ``url``. ``token`` is unique, in lower-case hexadecimal."""
+    """Creates, copies and drops the scratch databases of one exploration on the server of ``url``. ``token`` makes their names
+    unique, and is in lower-case hexadecimal."""
 
     def __init__(self, url: str, token: str) -> None:
         self.name = f"{PREFIX}{token}"
@@ -110,24 +111,27 @@ class Scratch:
             try:
                 self._order("drop database if exists {} with (force)", name)
             except psycopg.errors.InsufficientPrivilege:
-                for order in _without_force(name):
-                    self._order(order)
+                for statement in _without_force(name):
+                    self._order(statement)
         except psycopg.Error as error:  # the next exploration drops what is left
             raise _unavailable(error) from error
 
     def _order(self, text: str, *names: str) -> list[str]:
-        """Returns the first column of the server's answer. Does not use psycopg's cursors, since an exploration watches
-        them."""
-        order = sql.SQL(text).format(*map(sql.Identifier, names)).as_bytes(self._server)
-        found = self._server.pgconn.exec_(order)
-        if found.status not in _GOOD:
-            raise psycopg.errors.error_from_result(found)
-        return [(found.get_value(row, 0) or b"").decode() for row in range(found.ntuples)]
+        """Executes a statement with ``names`` as its identifiers, and returns the first column of the result. It avoids
+        psycopg's cursors, since an exploration intercepts them."""
+        statement = sql.SQL(text).format(*map(sql.Identifier, names)).as_bytes(self._server)
+        result = self._server.pgconn.exec_(statement)
+        if result.status not in _GOOD:
+            raise psycopg.errors.error_from_result(result)
+        return [(result.get_value(row, 0) or b"").decode() for row in range(result.ntuples)]
 
     @contextlib.contextmanager
     def blaming_a_pooler(self) -> Iterator[None]:
-        """Explains a failure behind a pooler. That may not know the scratch database, and keeps connections to it open, with
-        which it cannot be copied. A proxy that does neither looks the same, and works."""
+        """Turns a database error within the block into a ConfigError that blames the connection pooler, if one was detected.
+
+        A pooler may not know the scratch database, and keeps connections to it open, so that it cannot be copied. A proxy that
+        does neither looks the same and works, so a pooler is not refused in advance.
+        """
         try:
             yield
         except (StoreUnavailable, psycopg.Error) as error:
@@ -149,25 +153,25 @@ class Scratch:
             self._order(f"alter database {{}} set {setting}", self.name)
 
     def keep_start(self) -> None:
-        """Copies the scratch database, to which no connection may be open."""
+        """Copies the scratch database as the start state for ``back_to_start``. No connection to it may be open."""
         self._create(self.name + _START, self.name)
 
     def back_to_start(self) -> None:
-        """Replaces the scratch database with that copy. Open connections to it are lost."""
+        """Replaces the scratch database with the copy that ``keep_start`` made. Open connections to it are lost."""
         self._drop(self.name)
         self._create(self.name, self.name + _START)
         self.settle()
 
     def abandon(self) -> None:
-        """Does the work of ``close`` for a process that ends at once. Called from another thread, so it uses a new
-        connection, without psycopg's watched methods, and takes a few seconds at most."""
-        given = make_conninfo(self._orders, connect_timeout=2, options="-c statement_timeout=3000")
+        """Drops the scratch databases when the process is about to exit without calling ``close``. It is called from another
+        thread, so it uses a new connection, avoids psycopg's intercepted methods, and takes a few seconds at most."""
+        conninfo = make_conninfo(self._orders, connect_timeout=2, options="-c statement_timeout=3000")
         with KERNEL.exempt():
-            server = pq.PGconn.connect(given.encode())
+            server = pq.PGconn.connect(conninfo.encode())
         for name in (self.name, self.name + _START):
             if server.exec_(f"drop database if exists {name} with (force)".encode()).status not in _GOOD:
-                for order in _without_force(name):
-                    server.exec_(order.encode())
+                for statement in _without_force(name):
+                    server.exec_(statement.encode())
 
     def close(self) -> None:
         if self in _OPEN:
@@ -179,13 +183,14 @@ class Scratch:
             self._server.close()
 
     def _sweep(self) -> None:
-        """Drops the databases of killed explorations, which are those whose exploration is no longer connected."""
+        """Drops the scratch databases that killed explorations left behind: those whose exploration is no longer connected."""
         for name in list(self._left()):
             with contextlib.suppress(psycopg.Error):  # it belongs to another role, or another exploration drops it now
                 self._order("drop database if exists {}", name)
 
     def _left(self) -> Iterator[str]:
-        # In this order: an exploration connects before it makes its databases, so whoever is listed and lives is seen.
+        # List the databases first and the sessions second. An exploration connects before it creates its databases, so the
+        # owner of a listed database is among the sessions if it is still alive.
         names = self._order(
             f"select datname from pg_database where starts_with(datname, '{PREFIX}') order by 1 limit {_LEFT_MAX}"
         )

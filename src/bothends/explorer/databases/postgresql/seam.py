@@ -36,7 +36,7 @@ from bothends.testing.patches import Put, replacing
 __all__ = ["ConnectionState", "Seam", "link_of", "lost"]
 
 _SERVER_CURSORS = psycopg.ServerCursor.__mro__[1]
-"""What synchronous and asynchronous server cursors share. Its module differs between versions of psycopg."""
+"""The base class of synchronous and asynchronous server cursors. Its module differs between versions of psycopg."""
 _CURSORS: tuple[tuple[Any, str], ...] = (
     (BaseCursor, "_execute_gen"),
     (BaseCursor, "_executemany_gen_pipeline"),
@@ -46,7 +46,7 @@ _CURSORS: tuple[tuple[Any, str], ...] = (
     (_SERVER_CURSORS, "_declare_gen"),
 )
 _COMMANDS = (BaseConnection, "_exec_command")
-"""Arguments of ``connect`` for the driver. All others are for the server."""
+"""The generator with which a psycopg connection sends BEGIN, COMMIT and savepoints."""
 _MARK = "bothends_link"
 _FAILING = (
     "do $$ begin raise exception using errcode = 'XX000', message = 'a statement that fails (made by the crash explorer)'; "
@@ -54,32 +54,32 @@ _FAILING = (
 )
 """Makes a user's statement fail on the server, so that its transaction is in the same state as after a real error."""
 _GRAIN_US = 1_000
-"""Seconds by which the server's clock may be behind. It is only set when the difference matters."""
+"""Microseconds by which the server's simulated clock may be behind. It is only set when the difference is larger."""
 _GONE_S = 30.0
 _AS_NEW = (
     b"close all; set session authorization default; reset all; deallocate all; unlisten *; "
     b"select pg_advisory_unlock_all(); discard sequences; discard temp"
 )
-"""Does the same as DISCARD ALL, but keeps the plans of functions, which take longest to make."""
+"""Statements that reset a session like DISCARD ALL, but keep the plans of functions, which take longest to make."""
 _IDLE = pq.TransactionStatus.IDLE
 
 
 class ConnectionState:
-    """State of one watched connection."""
+    """What the checker knows about one intercepted psycopg connection."""
 
     __slots__ = ("key", "ours", "users")
 
     def __init__(self, key: str, *, users: bool) -> None:
         self.key = key
         self.users = users
-        """Whether the user's code has opened it."""
+        """Whether the user's code opened this connection."""
         self.ours = not users
-        """Whether its statements have already passed the recording, or need not."""
+        """Whether the connection's statements are already recorded elsewhere, or need no recording."""
 
 
 def link_of(driver: Any) -> ConnectionState:
-    link: ConnectionState = getattr(driver, _MARK)
-    return link
+    state: ConnectionState = getattr(driver, _MARK)
+    return state
 
 
 def lost() -> psycopg.OperationalError:
@@ -87,8 +87,8 @@ def lost() -> psycopg.OperationalError:
 
 
 class Seam:
-    """Watches psycopg. ``name`` is the scratch database. Connections to the databases of ``urls`` go there; all others are
-    refused."""
+    """Patches psycopg so that statements are recorded and faults can be injected. Connections to the databases of ``urls`` are
+    redirected to the scratch database ``name``; all others are refused."""
 
     def __init__(self, scene: Scene, name: str, urls: list[str]) -> None:
         self._scene = scene
@@ -120,7 +120,8 @@ class Seam:
         return make_conninfo("", **params | {"dbname": self._name})
 
     def _key(self, conninfo: str, options: dict[str, Any]) -> tuple[str, dict[str, Any]]:
-        """Returns where a connection leads, and its settings. Raises Crash and ConfigError."""
+        """Returns the connection string that leads to the scratch database, and the options that are meant for psycopg itself.
+        Raises Crash and ConfigError."""
         if self._scene.recording.dead:
             raise Crash
         settings = {name: value for name, value in options.items() if name in PSYCOPG_OPTIONS}
@@ -133,51 +134,51 @@ class Seam:
         idle = self._idle.get(key)
         if not idle or settings.get("context") is not None:
             return None
-        made = cls(idle.pop())
+        connection = cls(idle.pop())
         for name, value in settings.items():
             if name == "prepare_threshold" or (name.endswith("_factory") and value is not None):
-                setattr(made, name, value)
-        return made
+                setattr(connection, name, value)
+        return connection
 
-    def _opened(self, made: Any, key: str) -> Any:
-        setattr(made, _MARK, ConnectionState(key, users=True))
-        self.users.append(made)
-        return made
+    def _opened(self, connection: Any, key: str) -> Any:
+        setattr(connection, _MARK, ConnectionState(key, users=True))
+        self.users.append(connection)
+        return connection
 
-    def _connecting(self, plain: Any) -> Any:
+    def _connecting(self, original: Any) -> Any:
         def connect(cls: Any, conninfo: str = "", **options: Any) -> Any:
             key, settings = self._key(conninfo, options)
-            made = self._reused(cls, key, settings)
-            if made is None:
+            connection = self._reused(cls, key, settings)
+            if connection is None:
                 with KERNEL.exempt():
-                    made = plain(cls, key, **settings)
+                    connection = original(cls, key, **settings)
             else:
-                made.set_autocommit(settings.get("autocommit", False))
-            return self._opened(made, key)
+                connection.set_autocommit(settings.get("autocommit", False))
+            return self._opened(connection, key)
 
         return connect
 
-    def _connecting_async(self, plain: Any) -> Any:
+    def _connecting_async(self, original: Any) -> Any:
         async def connect(cls: Any, conninfo: str = "", **options: Any) -> Any:
             key, settings = self._key(conninfo, options)
-            made = self._reused(cls, key, settings)
-            if made is None:
-                made = await KERNEL.exempt_steps(plain(cls, key, **settings))
+            connection = self._reused(cls, key, settings)
+            if connection is None:
+                connection = await KERNEL.exempt_steps(original(cls, key, **settings))
             else:
-                await made.set_autocommit(settings.get("autocommit", False))
-            return self._opened(made, key)
+                await connection.set_autocommit(settings.get("autocommit", False))
+            return self._opened(connection, key)
 
         return connect
 
     def adopt(self, driver: Any) -> None:
         """Marks a connection as opened by the explorer or by bothends, not by the user's code."""
-        link = link_of(driver)
-        link.users = False
-        link.ours = True
+        state = link_of(driver)
+        state.users = False
+        state.ours = True
         self.users.remove(driver)
 
     def let_go(self, driver: Any) -> None:
-        """Ends a connection in order. If no transaction is open, its session is cleaned, so that a later run can use it."""
+        """Closes a connection cleanly. If no transaction is open, its server session is reset and kept for a later run."""
         pgconn = driver.pgconn
         key = link_of(driver).key
         if pgconn.status != pq.ConnStatus.OK:
@@ -208,14 +209,15 @@ class Seam:
                 raise RuntimeError(f"PostgreSQL does not end the sessions {pids} of a dead process")
 
     def ask(self, text: bytes, values: list[str]) -> str:
-        """Returns one value, read on the explorer's own connection."""
-        found = self.anchor.pgconn.exec_params(text, [value.encode() for value in values])
-        if found.status != pq.ExecStatus.TUPLES_OK:
-            raise psycopg.errors.error_from_result(found)
-        return (found.get_value(0, 0) or b"").decode()
+        """Runs a query on the checker's own connection, and returns the first value of the result."""
+        result = self.anchor.pgconn.exec_params(text, [value.encode() for value in values])
+        if result.status != pq.ExecStatus.TUPLES_OK:
+            raise psycopg.errors.error_from_result(result)
+        return (result.get_value(0, 0) or b"").decode()
 
     def drop_users(self) -> None:
-        """Ends the connections of the user's code, since its process has died. Its pools begin anew."""
+        """Closes the connections of the user's code, because its simulated process has died. SQLAlchemy's pools then connect
+        again."""
         users, self.users = self.users, []
         self.drop(users)
         for record in self._records:
@@ -234,7 +236,7 @@ class Seam:
     def restart_clock(self) -> None:
         self._told_us = 0
 
-    def _tell_time(self) -> None:
+    def _sync_server_clock(self) -> None:
         now_us = int(self._scene.clock.peek_s() * 1e6)
         if now_us >= self._told_us + _GRAIN_US and self.anchor is not None:
             self._told_us = now_us
@@ -242,15 +244,15 @@ class Seam:
 
     # Statements
 
-    def _arrive(self, driver: Any, link: ConnectionState, text: str) -> Fault | None:
-        self._tell_time()
+    def _arrive(self, driver: Any, state: ConnectionState, text: str) -> Fault | None:
+        self._sync_server_clock()
         recording = self._scene.recording
-        if link.ours or not recording.running or SETTING_UP.get():
+        if state.ours or not recording.running or SETTING_UP.get():
             return None
         kind = kind_of(text)
-        alone = driver.autocommit and driver.pgconn.transaction_status == _IDLE
-        durable = kind is Kind.COMMIT or (alone and may_write(text))
-        return recording.arrive(kind, text, users=True, durable=durable, connection=id(link) if link.users else 0)
+        is_autocommitted = driver.autocommit and driver.pgconn.transaction_status == _IDLE
+        durable = kind is Kind.COMMIT or (is_autocommitted and may_write(text))
+        return recording.arrive(kind, text, users=True, durable=durable, connection=id(state) if state.users else 0)
 
     def _through(
         self,
@@ -259,15 +261,15 @@ class Seam:
         do: Callable[[], Generator[Any, Any, Any]],
         fail: Callable[[], Generator[Any, Any, Any]] | None,
     ) -> Generator[Any, Any, Any]:
-        link: ConnectionState | None = getattr(driver, _MARK, None)
-        if link is None:
+        state: ConnectionState | None = getattr(driver, _MARK, None)
+        if state is None:
             self._scene.guard.refuse(
                 Action.CALL,
                 "a connection to PostgreSQL that was opened before the exploration",
                 "it goes to your database itself; open connections where they are used, in the service's lifespan, or use "
                 "ctx.connection",
             )
-        fault = self._arrive(driver, link, text)
+        fault = self._arrive(driver, state, text)
         is_commit = kind_of(text) is Kind.COMMIT
         if fault is Fault.FAILS:
             if is_commit or fail is None:
@@ -286,8 +288,8 @@ class Seam:
 
     @contextmanager
     def _taking_turns(self, pgconn: pq.abc.PGconn) -> Iterator[None]:
-        """Lets a statement of the second of two simultaneous messages wait for the first one's locks. If the first then
-        waits too, they are in a deadlock."""
+        """Handles lock waits of one statement while two messages run concurrently. A statement of the second message may wait
+        for the first one's locks. If the first message then waits too, a deadlock error is raised."""
         recording = self._scene.recording
         beside = recording.beside
         if beside is None or beside.is_done or pgconn.status != pq.ConnStatus.OK:
@@ -358,13 +360,13 @@ class Seam:
 
 
 def _set(pgconn: pq.abc.PGconn, setting: bytes) -> None:
-    """Changes a setting, unless the connection can take no statement now."""
+    """Executes the SET or RESET statement ``setting``, unless the connection cannot take a statement now."""
     if pgconn.transaction_status in (_IDLE, pq.TransactionStatus.INTRANS) and not pgconn.pipeline_status:
         pgconn.exec_(setting)
 
 
 def _allow_cancelling(put: Put) -> None:
-    """A statement is cancelled on a connection of its own, which the kernel would refuse."""
+    """Exempts psycopg's cancel requests from the kernel sandbox. Each opens a new connection, which the kernel would refuse."""
     cancel = BaseConnection._cancel_gen
     put(BaseConnection, "_cancel_gen", lambda connection, **options: KERNEL.exempt_steps(cancel(connection, **options)))
     put(BaseConnection, "cancel", KERNEL.exempting(BaseConnection.cancel))
@@ -379,19 +381,19 @@ def _refuse_unknown() -> None:
         )
 
 
-def _commands(seam: Seam, plain: Any) -> Any:
-    """Replaces the generator with which connections send BEGIN, COMMIT and savepoints."""
+def _commands(seam: Seam, original: Any) -> Any:
+    """Wraps the generator with which psycopg connections send BEGIN, COMMIT and savepoints, so that these are recorded."""
 
     def command(self: Any, command: Any, *arguments: Any, **options: Any) -> Generator[Any, Any, Any]:
         text = command.decode() if isinstance(command, bytes) else command
         text = text if isinstance(text, str) else text.as_string(self)
-        return (yield from seam._through(self, text, lambda: plain(self, command, *arguments, **options), None))
+        return (yield from seam._through(self, text, lambda: original(self, command, *arguments, **options), None))
 
     return command
 
 
-def _statements(seam: Seam, plain: Any, execute: Any) -> Any:
-    """Replaces the generators with which cursors send statements."""
+def _statements(seam: Seam, original: Any, execute: Any) -> Any:
+    """Wraps a generator with which psycopg cursors send statements, so that these are recorded and use the simulated clock."""
 
     def statement(self: Any, query: Any, *arguments: Any, **options: Any) -> Generator[Any, Any, Any]:
         text = query.decode() if isinstance(query, bytes) else query
@@ -399,12 +401,12 @@ def _statements(seam: Seam, plain: Any, execute: Any) -> Any:
             text = text.as_string(self)
         if not isinstance(text, str):  # a template string: takes the text between its values
             text = "".join(query.strings)
-            said = query
+            sent_query = query
         else:
-            said = lent(text)
+            sent_query = lent(text)
         return (
             yield from seam._through(
-                self._conn, text, lambda: plain(self, said, *arguments, **options), lambda: execute(self, _FAILING)
+                self._conn, text, lambda: original(self, sent_query, *arguments, **options), lambda: execute(self, _FAILING)
             )
         )
 

@@ -14,7 +14,7 @@ __all__ = ["SCHEMA", "SET", "SETUP", "lent"]
 SCHEMA = "bothends_clock"
 
 SET = f"select setval('{SCHEMA}.at', $1)"
-"""Microseconds of Unix time."""
+"""The statement that sets the simulated clock. Its parameter is Unix time in microseconds."""
 
 SETUP = f"""
 create schema {SCHEMA};
@@ -59,12 +59,12 @@ _TOKEN = re.compile(rf"""{_QUOTED} | (?<![\w$."]) (?: {_FUNCTION} | {_WORD} )"""
 
 @lru_cache(maxsize=4096)
 def lent(text: str) -> str:
-    """Returns ``text`` with the exploration's time functions. Quoted text is not changed, except for function bodies
-    between ``$$``."""
-    return _TOKEN.sub(_lend, text) if _TIMELY.search(text) else text
+    """Rewrites the SQL ``text`` so that time functions such as ``now()`` read the simulated clock. Quoted text is not changed,
+    except for function bodies between ``$$``."""
+    return _TOKEN.sub(_replace_time_function, text) if _TIMELY.search(text) else text
 
 
-def _lend(match: re.Match[str]) -> str:
+def _replace_time_function(match: re.Match[str]) -> str:
     if match["function"]:
         return f"{SCHEMA}.{_FUNCTIONS[match['function'].lower()]}"
     if match["word"]:

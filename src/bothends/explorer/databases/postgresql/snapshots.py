@@ -98,7 +98,8 @@ _SEQUENCES = """select format('select %%L, last_value, is_called from %%s', name
 
 
 def read(source: psycopg.Connection[Any] | str, left: frozenset[str]) -> Snapshot:
-    """Reads all schemas but ``left``, on that connection or at that URL. Raises ConfigError and StoreUnavailable."""
+    """Copies the definitions and rows of a PostgreSQL database, except for the schemas in ``left``. ``source`` is a connection
+    or a URL. Raises ConfigError and StoreUnavailable."""
     if isinstance(source, str):
         try:
             connection = psycopg.connect(source, autocommit=True, connect_timeout=CONNECT_TIMEOUT_S)
@@ -121,10 +122,10 @@ def has_written(connection: psycopg.Connection[Any]) -> bool:
     if connection.info.transaction_status is not psycopg.pq.TransactionStatus.INTRANS:
         return False
     try:
-        found = psycopg.Cursor(connection, row_factory=tuple_row).execute("select pg_current_xact_id_if_assigned()")
+        cursor = psycopg.Cursor(connection, row_factory=tuple_row).execute("select pg_current_xact_id_if_assigned()")
     except psycopg.Error as error:
         raise StoreUnavailable(f"a transaction that was open before the check is lost: {error}; check again") from error
-    return found.fetchall()[0][0] is not None
+    return cursor.fetchall()[0][0] is not None
 
 
 def _read(cursor: psycopg.Cursor[Any], left: frozenset[str]) -> Snapshot:
@@ -132,21 +133,22 @@ def _read(cursor: psycopg.Cursor[Any], left: frozenset[str]) -> Snapshot:
         return cursor.execute((_SCHEMAS + text).encode(), {"left": list(left)}).fetchall()
 
     cursor.execute("set local search_path = pg_catalog; set local datestyle = iso; set local lock_timeout = '10s'")
-    made = Snapshot()
-    made.steps.append(partial(_define, made, [text for (text,) in ask(_DEFINITIONS)]))
+    snapshot = Snapshot()
+    snapshot.steps.append(partial(_define, snapshot, [text for (text,) in ask(_DEFINITIONS)]))
     for name, columns, is_readable in ask(_TABLES):
         if not is_readable:
-            made.left_out.append(f"the rows of {name}, which this role may not read")
+            snapshot.left_out.append(f"the rows of {name}, which this role may not read")
         elif columns:
             with cursor.copy(f"copy (select {columns} from only {name} limit {ROWS_MAX + 1}) to stdout".encode()) as copy:
                 rows = [bytes(row) for row in copy]
             check_size(name, rows)
-            made.steps += [partial(_fill, name, columns, rows)] if rows else []
-    made.steps.append(partial(_define, made, [text for (text,) in ask(_RULES)]))
-    made.steps += [partial(_set_sequence, cursor.execute(text.encode()).fetchall()[0]) for (text,) in ask(_SEQUENCES)]
+            if rows:
+                snapshot.steps.append(partial(_fill, name, columns, rows))
+    snapshot.steps.append(partial(_define, snapshot, [text for (text,) in ask(_RULES)]))
+    snapshot.steps += [partial(_set_sequence, cursor.execute(text.encode()).fetchall()[0]) for (text,) in ask(_SEQUENCES)]
     if options := [as_option(setting) for (setting,) in ask(_SETTINGS)]:
-        made.environment["PGOPTIONS"] = " ".join([*options, os.environ.get("PGOPTIONS", "")])
-    return made
+        snapshot.environment["PGOPTIONS"] = " ".join([*options, os.environ.get("PGOPTIONS", "")])
+    return snapshot
 
 
 def as_option(setting: str) -> str:
@@ -155,7 +157,8 @@ def as_option(setting: str) -> str:
 
 
 def _define(snapshot: Snapshot, statements: list[str], connection: psycopg.Connection[Any]) -> None:
-    """Runs the statements, and then again those that needed a later one, until a round gets no further."""
+    """Runs the DDL ``statements``, and retries those that failed because they need a later one, until a round makes no
+    progress. What still fails is listed in ``snapshot.left_out``."""
     connection.execute("set check_function_bodies = off")
     while statements:
         failed: dict[str, psycopg.Error] = {}

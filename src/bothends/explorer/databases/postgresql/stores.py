@@ -1,4 +1,4 @@
-"""The connections of relay and workers to a scratch database on PostgreSQL, on the watched psycopg."""
+"""The connections of relay and workers to a PostgreSQL scratch database, on top of the intercepted psycopg."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class _Psycopg(Explored):
         link_of(self.driver).ours = ours
 
     def end(self) -> None:
-        """The process ends it: in order, or in the middle of a transaction."""
+        """Closes the connection because its process ends, either cleanly or in the middle of a transaction."""
         self.closed = True
         self.seam.let_go(self.driver)
 
@@ -48,7 +48,8 @@ class _ExploredAsyncPsycopg(_Psycopg, ExploredAsyncConnection):
 
 
 class _Asking:
-    """The relay's executor. The server answers a statement that is sent ahead at once; the relay reads the answer later."""
+    """The relay's statement executor during a check. A statement that the relay sends ahead runs at once, and its result or
+    error is kept until the relay reads it."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -72,7 +73,7 @@ def _raising(error: Exception) -> Callable[[], Result]:
 
 
 class _Relay:
-    """The relay's steps on watched connections, since the relay's own executor would bypass them."""
+    """Proxies the store's relay steps, and replaces their executor, which would bypass the recorded connections."""
 
     executor = _Asking
 
@@ -84,7 +85,7 @@ class _Relay:
 
 
 class ExploredPostgresqlStore:
-    """The store ``inner``, with connections that pass through the recording."""
+    """Wraps the PostgreSQL store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
     def __init__(self, inner: Store, scene: Scene, seam: Seam) -> None:
         self._inner = inner
@@ -103,21 +104,21 @@ class ExploredPostgresqlStore:
         return _Relay(self._inner.relay)
 
     def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
-        made = _ExploredPsycopg(self._inner.connect(name=name, factory=factory), self._scene, self._seam)
-        self._open.append((self._scene.recording.process, made))
-        return made
+        connection = _ExploredPsycopg(self._inner.connect(name=name, factory=factory), self._scene, self._seam)
+        self._open.append((self._scene.recording.process, connection))
+        return connection
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
-        made = _ExploredAsyncPsycopg(await self._inner.connect_async(name=name, factory=factory), self._scene, self._seam)
-        self._open.append((self._scene.recording.process, made))
-        return made
+        connection = _ExploredAsyncPsycopg(await self._inner.connect_async(name=name, factory=factory), self._scene, self._seam)
+        self._open.append((self._scene.recording.process, connection))
+        return connection
 
     def end(self, process: str, *, died: bool) -> None:
-        """Ends the connections of a process. If it ``died``, the server loses them and rolls back."""
-        ended = [one for name, one in self._open if name == process]
-        self._open = [(name, one) for name, one in self._open if name != process]
+        """Closes the connections of a simulated process. If it ``died``, the server loses them and rolls back."""
+        ended = [connection for name, connection in self._open if name == process]
+        self._open = [(name, connection) for name, connection in self._open if name != process]
         if died:
-            self._seam.drop([one.driver for one in ended])
+            self._seam.drop([connection.driver for connection in ended])
         else:
-            for one in ended:
-                one.end()
+            for connection in ended:
+                connection.end()

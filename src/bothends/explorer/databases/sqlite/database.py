@@ -31,6 +31,8 @@ TOPICS_MAX = 1_000
 
 
 class SqliteDatabase(Anchored):
+    """The scratch database of an exploration on SQLite, in memory or in a file that is overwritten."""
+
     lease_s = LEASE_S
 
     def __init__(self, services: Sequence[Service], url: str, scene: Scene) -> None:
@@ -146,18 +148,18 @@ class SqliteDatabase(Anchored):
     @contextmanager
     def _users_connections(self) -> Iterator[None]:
         """Makes ``sqlite3.connect`` return connections to the user's code that pass through the recording."""
-        plain = sqlite3.connect
+        original = sqlite3.connect
 
         def connect(*arguments: Any, **options: Any) -> Any:
             if "factory" in options or len(arguments) > 5:  # a connection of bothends, or of a class of the user's
-                return plain(*arguments, **options)
-            made = plain(*arguments, factory=probed_sqlite(sqlite3.Connection), **options)
-            without_waiting(made)
-            without_attaching(made, self._scene)
-            lend_to_sqlite(made, self._scene.clock)
-            made.scene = self._scene
-            self._users.add(made)
-            return made
+                return original(*arguments, **options)
+            connection = original(*arguments, factory=probed_sqlite(sqlite3.Connection), **options)
+            without_waiting(connection)
+            without_attaching(connection, self._scene)
+            lend_to_sqlite(connection, self._scene.clock)
+            connection.scene = self._scene
+            self._users.add(connection)
+            return connection
 
         modules: tuple[Any, ...] = (sqlite3, sqlite3.dbapi2)
         for module in modules:
@@ -166,7 +168,7 @@ class SqliteDatabase(Anchored):
             yield
         finally:
             for module in modules:
-                module.connect = plain
+                module.connect = original
 
     def drop_users(self) -> None:
         for driver in list(self._users):

@@ -28,14 +28,15 @@ from bothends.testing.guard import OutsideRefused
 __all__ = ["ExploredSqliteStore", "broken_sqlite", "probed_sqlite", "without_attaching", "without_waiting"]
 
 _TRIES = 50
-"""How often a statement asks for a lock within the busy timeout."""
+"""How many times a statement tries to get a lock within the busy timeout."""
 
 
 C = TypeVar("C", bound="ExploredSqlite | ExploredAiosqlite")
 
 
 def broken_sqlite(*, lost: bool) -> sqlite3.Error:
-    """Makes the error of a statement that fails. With ``lost``, the database itself is unavailable."""
+    """Returns the error for an SQLite statement that an injected fault makes fail. With ``lost``, the error says that the
+    database itself is unavailable."""
     error = sqlite3.OperationalError("disk I/O error (made by the crash explorer)")
     if lost:
         error.sqlite_errorcode = sqlite3.SQLITE_IOERR
@@ -47,7 +48,7 @@ def broken_sqlite(*, lost: bool) -> sqlite3.Error:
 
 
 class _Probed:
-    """State of each watched driver connection."""
+    """The attributes that the checker adds to each recorded ``sqlite3`` connection."""
 
     scene: Scene | None = None
     ours = False
@@ -55,19 +56,19 @@ class _Probed:
 
 
 def without_waiting(driver: sqlite3.Connection) -> None:
-    """Runs without waiting for locks, since in one thread such a wait would never end. The clock moves by the time that it
-    would have taken."""
+    """Turns off the connection's busy timeout, since in a single thread a wait for a lock would never end. The simulated clock
+    is advanced instead, by the time that the wait would have taken."""
     sqlite3.Connection.execute(driver, "pragma busy_timeout = 0").fetchall()
 
 
 def without_attaching(driver: sqlite3.Connection, scene: Scene) -> None:
-    """Refuses ATTACH and VACUUM INTO, which open a file without Python's knowledge."""
+    """Makes the guard check ATTACH and VACUUM INTO on this connection, since they open a file without Python's knowledge."""
 
     def authorize(action: int, name: str | None, *_: Any) -> int:
         try:
             if action == sqlite3.SQLITE_ATTACH:
                 scene.guard.open_sqlite("a parameter of ATTACH" if name is None else name)
-        except OutsideRefused:  # it is noted, and SQLite raises its own error
+        except OutsideRefused:  # The guard has recorded the refusal, and SQLite raises its own error.
             return sqlite3.SQLITE_DENY
         return sqlite3.SQLITE_OK
 
@@ -79,7 +80,8 @@ def _locked(error: sqlite3.Error) -> bool:
 
 
 def _wait_for_lock(scene: Scene, do: Callable[[], Any]) -> Any:
-    """Repeats a statement that is locked out, with simulated sleeps in which another thread of the handler can commit."""
+    """Calls ``do`` again while its statement fails on a locked database, with simulated sleeps in which another thread of the
+    handler can commit."""
     for _ in range(_TRIES - 1):
         try:
             return do()
@@ -90,7 +92,9 @@ def _wait_for_lock(scene: Scene, do: Callable[[], Any]) -> Any:
     return do()
 
 
-def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False, is_single: bool = False) -> Any:
+def _run_user_statement(
+    driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False, is_single: bool = False
+) -> Any:
     scene: Scene | None = driver.scene
     if scene is None or driver.ours or not scene.recording.running:
         return do()
@@ -113,7 +117,8 @@ def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = Fal
         )
     except sqlite3.OperationalError as error:
         if _locked(error) and scene.recording.is_beside:
-            scene.recording.give_up()  # it would wait for the first one's commit, so they run one after the other
+            # The second message would wait for the first one's commit, so the two cannot run concurrently.
+            scene.recording.give_up()
         if _locked(error):
             scene.clock.forward(began_s + BUSY_TIMEOUT_MS / 1e3 - scene.clock.passed_s)
         raise
@@ -121,20 +126,20 @@ def _users(driver: Any, text: str, do: Callable[[], Any], *, commits: bool = Fal
 
 class _Cursor(sqlite3.Cursor):
     def execute(self, sql: str, *parameters: Any) -> Any:
-        return _users(self.connection, sql, lambda: super(_Cursor, self).execute(sql, *parameters), is_single=True)
+        return _run_user_statement(self.connection, sql, lambda: super(_Cursor, self).execute(sql, *parameters), is_single=True)
 
     def executemany(self, sql: str, *parameters: Any) -> Any:
-        return _users(self.connection, sql, lambda: super(_Cursor, self).executemany(sql, *parameters))
+        return _run_user_statement(self.connection, sql, lambda: super(_Cursor, self).executemany(sql, *parameters))
 
     def executescript(self, sql: str) -> Any:
         if not isinstance(self.connection, Guard):
-            self.connection.commit()  # the driver would do it unseen
-        return _users(self.connection, sql, lambda: super(_Cursor, self).executescript(sql), commits=True)
+            self.connection.commit()  # The driver would commit here too, but without being recorded.
+        return _run_user_statement(self.connection, sql, lambda: super(_Cursor, self).executescript(sql), commits=True)
 
 
 @cache
 def _recorded(factory: Any) -> Any:
-    """Returns a subclass of a class of cursors, such as Django's, whose statements are recorded."""
+    """Returns a subclass of the cursor class ``factory``, such as Django's, whose statements are recorded."""
     if factory is sqlite3.Cursor:
         return _Cursor
     return type(factory.__name__, (_Cursor, factory), {}) if isinstance(factory, type) else factory
@@ -159,12 +164,13 @@ def probed_sqlite(base: Any) -> type[Any]:
         def __setattr__(self, name: str, value: Any) -> None:
             recording = None if self.scene is None else self.scene.recording
             if name != "isolation_level" or recording is None or not (recording.dead or recording.is_moot):
-                super().__setattr__(name, value)  # None commits, and Django sets it when it leaves a transaction
+                # Assigning None commits, and Django does that when it leaves a transaction. A dead process must not commit.
+                super().__setattr__(name, value)
 
         def cursor(self, factory: Any = None) -> Any:
-            made = super().cursor(_Cursor if factory is None else _recorded(factory))
-            self.cursors.add(made)
-            return made
+            cursor = super().cursor(_Cursor if factory is None else _recorded(factory))
+            self.cursors.add(cursor)
+            return cursor
 
         def execute(self, sql: str, *parameters: Any) -> Any:
             return self.cursor().execute(sql, *parameters)
@@ -191,13 +197,13 @@ def probed_sqlite(base: Any) -> type[Any]:
 
         def commit(self) -> None:
             if self.in_transaction:
-                _users(self, "commit", super().commit)
+                _run_user_statement(self, "commit", super().commit)
             else:
                 super().commit()
 
         def rollback(self) -> None:
             if self.in_transaction:
-                _users(self, "rollback", super().rollback)
+                _run_user_statement(self, "rollback", super().rollback)
             else:
                 super().rollback()
 
@@ -248,7 +254,7 @@ class ExploredAiosqlite(_Sqlite, ExploredAsyncConnection):
         self.underneath.ours = ours
 
     async def lose(self) -> None:
-        """The driver finds out at its next statement."""
+        """Simulates a lost connection by rolling back. The caller finds out at its next statement."""
         self.closed = True
         await self.inner.rollback()
 
@@ -261,7 +267,7 @@ class ExploredAiosqlite(_Sqlite, ExploredAsyncConnection):
 
 
 class ExploredSqliteStore:
-    """The store ``inner``, with connections that pass through the recording."""
+    """Wraps the SQLite store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
     def __init__(self, inner: Store, scene: Scene) -> None:
         self._inner = inner
@@ -273,18 +279,18 @@ class ExploredSqliteStore:
 
     def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         """Ends the connections of a dead process, so that the database rolls back."""
-        ended = [one for name, one in self._open if name == process]
-        self._open = [(name, one) for name, one in self._open if name != process]
-        for one in ended:
-            if isinstance(one, ExploredSqlite):
-                one.close()
-                sqlite3.Connection.close(one.driver)
-            elif not one.ended:
-                one.underneath.phase = Phase.FREE
+        ended = [connection for name, connection in self._open if name == process]
+        self._open = [(name, connection) for name, connection in self._open if name != process]
+        for connection in ended:
+            if isinstance(connection, ExploredSqlite):
+                connection.close()
+                sqlite3.Connection.close(connection.driver)
+            elif not connection.ended:
+                connection.underneath.phase = Phase.FREE
                 with contextlib.suppress(ValueError):  # aiosqlite has dropped its reference
-                    run_async(one.inner.close())
-                _close_cursors(one.underneath)
-                sqlite3.Connection.close(one.underneath)
+                    run_async(connection.inner.close())
+                _close_cursors(connection.underneath)
+                sqlite3.Connection.close(connection.underneath)
 
     def __getattr__(self, group: str) -> Any:
         return getattr(self._inner, group)
@@ -292,7 +298,7 @@ class ExploredSqliteStore:
     def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
         base: Any = factory or sqlite3.Connection
         inner: Any = self._inner.connect(name=name, factory=probed_sqlite(base))
-        inner.turns = None  # their pauses would depend on earlier runs
+        inner.turns = None  # The pauses between writers' turns would depend on earlier runs.
         self._prepare(inner.driver)
         return self._kept(ExploredSqlite(inner, self._scene))
 

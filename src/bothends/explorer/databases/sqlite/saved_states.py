@@ -12,12 +12,13 @@ __all__ = ["tables"]
 
 
 def tables(saved_state: SavedState) -> Steps[None]:
-    """Reads all rows of all tables except those of bothends. Raises TooManyRows for a table of more than ``ROWS_MAX`` rows."""
-    found = yield Sql(
+    """Reads the rows of all tables except those of bothends into ``saved_state``. Raises TooManyRows for a table of more than
+    ``ROWS_MAX`` rows."""
+    result = yield Sql(
         "select name, sql from sqlite_master where type = 'table' and name not like 'bothends\\_%' escape '\\'"
         " and name not like 'sqlite\\_%' escape '\\' order by 1"
     )
-    for name, definition in found.rows:
+    for name, definition in result.rows:
         columns = yield Sql(f"select name, type, pk from pragma_table_info({_literal(name)})")
         rows = yield Sql(f"select * from {quoted(name)} limit {ROWS_MAX + 1}")
         check_size(name, rows.rows)
@@ -42,7 +43,7 @@ def _are_generated(numbers: Sequence[int], definition: str) -> bool:
 
 
 def _referring(saved_state: SavedState) -> Steps[None]:
-    """Adds foreign keys that refer to generated numbers."""
+    """Marks the foreign key columns in ``saved_state`` that refer to numbers which SQLite generates."""
     counted = dict(saved_state.rowids)
     for name in list(saved_state.rows):
         keys = yield Sql(f'select "table", "from", "to" from pragma_foreign_key_list({_literal(name)})')

@@ -14,7 +14,7 @@ __all__ = ["read"]
 
 
 def read(connection: sqlite3.Connection) -> Snapshot:
-    """Leaves out the tables of bothends. Raises ConfigError."""
+    """Copies the definitions and rows of an SQLite database, except for the tables of bothends. Raises ConfigError."""
     cursor = sqlite3.Cursor(connection)
     cursor.row_factory = None
     try:
