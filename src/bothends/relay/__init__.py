@@ -65,10 +65,10 @@ class Relay:
         self._receipts = BrokerReceipts(store, broker)
         self._refusals = Refusals(store, OUTBOX, name, "a relay")
         self._previous_id: int | None = None
-        """The id of this relay's last registration, unless that has ended in good order."""
+        """The id of this relay's last registration. None if that registration ended with a clean shutdown."""
         self._has_registered = False
         self.loop_count = 0
-        """Grows as long as the relay's thread is not stuck."""
+        """A counter that keeps growing as long as the relay's thread is not stuck."""
 
     def _count_iteration(self) -> None:
         self.loop_count += 1
@@ -92,7 +92,7 @@ class Relay:
     def _publish_until_stopped(
         self, stop: threading.Event, stop_timeout_s: float, wake_up: WakeUp, ready: threading.Event | None = None
     ) -> None:
-        """Publishes under one registration after the other, with a pause after each failure."""
+        """Registers and publishes until ``stop`` is set. After an outage or a lost lease, backs off and registers again."""
         failures = 0
         while not stop.is_set():
             self._count_iteration()
@@ -115,7 +115,8 @@ class Relay:
             failures = 1 if time.monotonic() - began > 2 * _FAILURE_BACKOFF.cap_s else failures + 1
             if problem is not None:
                 self._back_off_after_outage(stop, problem, failures)
-            elif failures > 1:  # fenced: registers again at once, but waits if that happens repeatedly
+            # The lease was lost. Register again at once, but back off if that happens repeatedly.
+            elif failures > 1:
                 stop.wait(_FAILURE_BACKOFF.after(failures - 1, random.random()))
 
     def _back_off_after_outage(self, stop: threading.Event, problem: Exception, failures: int) -> None:
@@ -143,7 +144,7 @@ class Relay:
             run(clear_stops(self._store.admin, OUTBOX), connection)
             executor = steps.executor(connection)
             latest_restores = self._load_restores(steps.executor(connection))
-            me = self._register(steps, executor, source="standby" if reads_log else "poll")
+            relay_id = self._register(steps, executor, source="standby" if reads_log else "poll")
             lease = RelayLease(
                 self._store,
                 steps,
@@ -153,7 +154,7 @@ class Relay:
                 self._name,
                 wake_up,
                 self._observe,
-                me,
+                relay_id,
                 replicate,
                 self._receipts,
                 self._refusals,
@@ -172,7 +173,8 @@ class Relay:
             connection.close()
 
     def _register(self, steps: RelaySteps, executor: Executor, *, source: str) -> int:
-        """Ends the previous registration, and makes one. Notes its id at once, so that the next ends it whatever fails."""
+        """Ends this relay's previous registration, creates a new one and returns its id. The id is remembered at once, so that
+        the next registration ends this one whatever fails in between."""
         registering = steps.leases.register(
             name=self._name,
             pid=os.getpid(),
@@ -190,7 +192,8 @@ class Relay:
         schema.need(self._store, connection=connection)
 
     def _rewind_cursors_if_restored(self, steps: RelaySteps, connection: Connection) -> None:
-        """Rewinds the cursors if another server has stored them: the one before a failover, an upgrade or a restore."""
+        """Rewinds the outbox cursors if they were stored by another database server: the one before a failover, an upgrade or a
+        restore."""
         identity = run(steps.leases.identity(), connection)
         if run(steps.leases.is_current(identity), steps.executor(connection)):
             return
@@ -203,25 +206,26 @@ class Relay:
             connection.rollback()
 
     def _load_restores(self, executor: Executor) -> list[Restore]:
-        """Returns the latest restores. Only the operator's ``adopt`` tells of a restored SQLite file or disk."""
+        """Returns the most recent recorded restores of the database. A restored SQLite file or disk cannot be detected, so it
+        is recorded only when the operator sets ``adopt``."""
         if self._settings.adopt and not self._has_registered:
             run(restores.note_if_quiet(self._store.admin), executor)
         return run(restores.recorded(self._store.admin), executor)
 
     def _check_broker_identity(self, steps: RelaySteps, connection: Connection) -> None:
         """Records the broker of this outbox. Raises ConfigError if another one is on record, unless ``adopt`` is set."""
-        mine = broker_stamp(self._broker.url, self._broker.cluster_id())
+        current_broker = broker_stamp(self._broker.url, self._broker.cluster_id())
         outages.back(self._broker.url, self._name)
-        recorded = run(steps.leases.stamp(BROKER, mine), steps.executor(connection))
-        if recorded == mine:
+        recorded = run(steps.leases.stamp(BROKER, current_broker), steps.executor(connection))
+        if recorded == current_broker:
             return
         scheme, _, cluster = str(recorded).partition(":")
         had_id = getattr(self._broker, "had_cluster_id", None)  # RabbitMQ's nodes each have a name of their own
-        if had_id is not None and mine.startswith(f"{scheme}:") and had_id(cluster):
+        if had_id is not None and current_broker.startswith(f"{scheme}:") and had_id(cluster):
             return
         if not self._settings.adopt:
             raise ConfigError(
-                f"the outbox in this database belongs to broker {recorded}, this relay publishes to {mine}: give the "
+                f"the outbox in this database belongs to broker {recorded}, this relay publishes to {current_broker}: give the "
                 "right broker URL, or --adopt to move the outbox to this broker"
             )
-        run(steps.leases.restamp(BROKER, mine), connection)
+        run(steps.leases.restamp(BROKER, current_broker), connection)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 __all__ = ["RowBatch", "rejected_rows", "too_large_error", "triage_failed_batches"]
 
 HELD_KEY_BYTES_MAX = 2_400
-"""Most bytes that topic and key of a held row may have together: an index entry of PostgreSQL takes 2,700."""
+"""The maximum combined size of a held row's topic and key. A PostgreSQL index entry is limited to 2,700 bytes."""
 NOT_SENT = "not_sent"
 """The reason that a publisher gives for records that only failed because another one did."""
 
@@ -26,7 +26,8 @@ Key = tuple[str, bytes]
 
 
 class RowBatch:
-    """Rows that are published together, from the outbox table (``stream``), the write-ahead log, or ``held`` or ``delayed``."""
+    """A batch of outbox rows that are published together. ``kind`` names their origin: the outbox table (``stream``), the
+    write-ahead log (``log``), or the tables ``held`` and ``delayed``."""
 
     __slots__ = (
         "blocked_keys",
@@ -68,11 +69,11 @@ class RowBatch:
         self.log_page: LogPage | None = None
         self.done = False
         self.given_to_hooks = False
-        """Whether the hook ``on_confirmed`` has been given its rows."""
+        """Whether the batch's rows have been passed to the ``on_confirmed`` hook."""
         self.failures: dict[int, PublishError] = {}
 
     def hold(self, row: Row, state: str, *, reason: str = "", error: str = "") -> None:
-        """Moves this row to the table ``held`` instead of publishing it."""
+        """Marks a row to be moved to the ``held`` table instead of being published."""
         if len(row[KEY] or b"") + 4 * len(row[TOPIC]) > HELD_KEY_BYTES_MAX:  # too long for the table's index
             state = "passed"
             reason = "invalid"
@@ -110,11 +111,11 @@ def rejected_rows(batch: RowBatch) -> list[tuple[Row, PublishError]]:
 
 
 def triage_failed_batches(window: Sequence[RowBatch], unavailable: Collection[str]) -> tuple[RowBatch, dict[int, bool]]:
-    """Decides which rows to hold after a window of batches of one kind has failed. Returns a batch with these holds, and the
-    rows whose outcome is known now (True: the broker confirmed it, False: it is held).
+    """Decides which rows to hold after the batches in flight (``window``, all of one kind) have failed. Returns a batch with
+    these holds, and the rows whose outcome is now known (True: the broker confirmed the row, False: it is held).
 
-    A rejected record is held and then sent alone, which shows whether it is to blame. All other unconfirmed rows of its
-    key are held too, so that the key stays in order. All rows of unavailable topics are held. The rest is published again
+    A rejected record is held and later sent alone, which shows whether it caused the rejection. All other unconfirmed rows of
+    its key are held too, so that the key stays in order. All rows of unavailable topics are held. The rest is published again
     from the stored cursor.
     """
     refused = {row[SEQ]: error for batch in window for row, error in rejected_rows(batch)}

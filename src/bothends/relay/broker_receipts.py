@@ -1,4 +1,5 @@
-"""Stores the latest receipt of a relay's broker: about once a second while it publishes, and not for every batch."""
+"""Stores the broker's latest receipt (the position of a record that it has confirmed) in the outbox's database. This happens
+about once a second while the relay publishes, not for every batch."""
 
 from __future__ import annotations
 
@@ -13,11 +14,12 @@ from bothends.stores.steps import Steps
 __all__ = ["BrokerReceipts"]
 
 _SUPERSEDED_S = 60.0
-"""A receipt is superseded by one of the same history that is this many seconds newer."""
+"""A stored receipt is deleted once a receipt of the same broker history is this many seconds newer."""
 
 
 class BrokerReceipts:
-    """Stores the broker's receipts, across all registrations of a relay. Does nothing if the broker gives or needs none."""
+    """Stores the broker's receipts (positions of confirmed records) in the database, across all registrations of a relay. Does
+    nothing if the broker issues no receipts or needs none."""
 
     def __init__(self, store: Store, broker: Broker) -> None:
         self._broker = broker if isinstance(broker, GivesReceipts) and broker.add_outbox(store.url) else None
@@ -25,11 +27,13 @@ class BrokerReceipts:
         self._relay_token = uuid.uuid4().hex
         self._latest_receipt = self._broker.receipt() if self._broker else None
         self._provisional_receipt: Receipt | None = None
-        """The stored receipt, unless it is final."""
+        """The stored receipt while it is provisional, which means that later records may have been confirmed. None once it is
+        final."""
         self._next_delete_at = 0.0
 
     def store_before_settling(self) -> Steps[None]:
-        """Stores the first receipt after a final one. Must be called before the outbox records that events are published."""
+        """Stores the broker's new receipt as provisional, unless a provisional one is stored already. Must be called before the
+        outbox records that events are published."""
         if self._broker is None or (new := self._broker.receipt()) is None or new == self._latest_receipt:
             return
         if self._provisional_receipt is not None and self._provisional_receipt.history != new.history:
@@ -42,7 +46,8 @@ class BrokerReceipts:
         self._latest_receipt = new
 
     def store_latest(self, *, last: bool = False) -> Steps[None]:
-        """Stores the latest receipt. It is final if it has not changed since the previous call, or with ``last``."""
+        """Updates the stored provisional receipt to the latest one. Marks it as final if it has not changed since the previous
+        call, or if ``last`` is set."""
         if self._provisional_receipt is None or self._latest_receipt is None:
             return
         final = last or self._latest_receipt == self._provisional_receipt
@@ -53,7 +58,8 @@ class BrokerReceipts:
 
     def _delete_old_receipts(self, new: Receipt) -> Steps[None]:
         self._next_delete_at = time.monotonic() + _SUPERSEDED_S
-        found = yield from receipts.stored(self._texts)
+        stored = yield from receipts.stored(self._texts)
         yield from receipts.remove(
-            self._texts, [one for one in found if one.age_s > (_SUPERSEDED_S if one.receipt.history == new.history else KEPT_S)]
+            self._texts,
+            [row for row in stored if row.age_s > (_SUPERSEDED_S if row.receipt.history == new.history else KEPT_S)],
         )

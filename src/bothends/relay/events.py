@@ -1,5 +1,5 @@
-"""Defines the records that a relay gives to its ``observe`` function. Their fields can become labels of metrics, so they
-have no event ids, keys or error texts."""
+"""Defines the notifications that a relay passes to its ``observe`` function. Their fields can become labels of metrics, so they
+contain no event ids, keys or error texts."""
 
 from __future__ import annotations
 
@@ -25,21 +25,26 @@ __all__ = [
 
 
 class Registered(NamedTuple):
+    """The relay has registered in the database, under the id ``relay``."""
+
     relay: int
 
 
 class LanesChanged(NamedTuple):
+    """The relay has taken or given up lanes, and now owns ``lanes`` of them."""
+
     relay: int
     lanes: int
 
 
 class SourceChanged(NamedTuple):
-    """The relay reads another source now: ``poll``, ``wal``, ``message``, or ``standby`` (another relay reads the log)."""
+    """The relay has switched to another source of events: ``poll``, ``wal``, ``message``, or ``standby`` (another relay reads
+    the write-ahead log)."""
 
     relay: int
     source: str
     reason: str
-    """Why this is not the configured source. Must not contain data of events."""
+    """Why the relay does not use the configured source. Must not contain event data."""
 
 
 class Fenced(NamedTuple):
@@ -49,11 +54,11 @@ class Fenced(NamedTuple):
 
 
 class Published(NamedTuple):
-    """The broker has confirmed these records, and the database has recorded that."""
+    """The broker has confirmed ``records`` records, and the relay has recorded them as published."""
 
     records: int
     topics: tuple[tuple[str, int], ...] = ()
-    """Their number by topic, if the relay has ``count_topics``."""
+    """The number of published records by topic. Empty unless the setting ``count_topics`` is on."""
 
 
 class Rejected(NamedTuple):
@@ -65,17 +70,23 @@ class Rejected(NamedTuple):
 
 
 class DeadLettered(NamedTuple):
+    """The relay has given up publishing an event. ``holds_key`` says whether later events of its key now wait."""
+
     topic: str
     reason: str
     holds_key: bool
 
 
 class TopicAway(NamedTuple):
+    """The relay cannot publish to a topic, and holds that topic's events."""
+
     topic: str
     reason: str
 
 
 class TopicBack(NamedTuple):
+    """A topic that was unavailable accepts events again."""
+
     topic: str
 
 
@@ -87,6 +98,8 @@ class BrokerPaused(NamedTuple):
 
 
 class BrokerResumed(NamedTuple):
+    """The broker answers again, and the relay has resumed publishing."""
+
     pass
 
 
@@ -98,9 +111,11 @@ class StoreLost(NamedTuple):
 
 
 class Stopped(NamedTuple):
+    """The relay has shut down and ended its registration."""
+
     relay: int
     drained: bool
-    """False if the time to stop ran out. Unconfirmed events are then published again, with the same ids."""
+    """False if the stop timeout expired first. Unconfirmed events are then published again, with the same ids."""
 
 
 Observe = Callable[[object], None]

@@ -1,4 +1,4 @@
-"""Ends the transactions of frozen workers. A relay does this too, since a frozen worker may have no peer."""
+"""Ends the transactions of frozen workers. Relays do this too, because there may be no other worker to do it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _WARNING = Trouble(
 
 
 class FrozenWorkerWatch:
-    """Watches the heartbeats of workers' sessions over one connection, in the relay's thread."""
+    """Ends the database sessions of workers whose heartbeats have stopped. Runs in the relay's thread, on one connection."""
 
     def __init__(self, sessions: SessionSteps, texts: SqlTexts, run: Run, lease_s: float) -> None:
         self._sessions = sessions
@@ -37,7 +37,8 @@ class FrozenWorkerWatch:
         self._next_try_at = 0.0
 
     def end_frozen_sessions(self, now: float) -> None:
-        """Raises the driver's error in an outage, but only warns if rights are missing: publishing does not need them."""
+        """Ends the sessions of frozen workers. Raises the driver's error in an outage, but only warns if the role lacks the
+        privileges, because publishing does not need them."""
         if now < self._next_try_at:
             return
         try:

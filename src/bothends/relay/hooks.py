@@ -1,4 +1,4 @@
-"""Defines where a feature joins a relay's work. A hook is called for a batch of rows, on the relay's thread."""
+"""Defines the hooks through which features extend a relay. Hooks are called on the relay's thread, for a batch of rows."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ __all__ = ["RelayHooks"]
 
 
 class RelayHooks:
-    """Does nothing; a feature overrides the hooks. One object serves one registration, and any hook may raise FencedOff."""
+    """Base class of a relay's hooks. The defaults do nothing, and a feature overrides them. One instance serves one
+    registration of the relay, and any hook may raise RelayFencedOff."""
 
     @property
     def stores_confirmed(self) -> bool:
-        """Whether confirmed rows are stored. The relay then settles them in a later call, so as not to wait for that."""
+        """Whether these hooks store confirmed rows. If so, the relay records the rows as published in a later call, so that it
+        need not wait for the insert."""
         return False
 
     def before_sending(self, rows: Sequence[Row]) -> Sequence[Row]:
@@ -22,21 +24,22 @@ class RelayHooks:
         return rows
 
     def on_confirmed(self, rows: Sequence[Row]) -> None:
-        """Takes rows that the broker has confirmed, in the order of their publication."""
+        """Receives rows that the broker has confirmed, in the order in which they were published."""
 
     def begin_storing(self) -> None:
         """Begins to store the confirmed rows, without waiting."""
 
     def before_settling(self) -> None:
-        """Returns when all confirmed rows are stored. The relay calls it before it records any row as done, and before it
-        gives up lanes: after that nobody reads these rows again."""
+        """Blocks until all confirmed rows are stored. The relay calls this before it records any row as done, and before it
+        gives up lanes, because nobody reads these rows again afterwards."""
 
     def on_lanes_gained(self) -> None:
-        """Is called before the first row of new lanes is fetched."""
+        """Called when the relay has taken new lanes, before it fetches their first row."""
 
     def on_broker_away(self, now: float) -> None:
-        """Is called in place of ``do_due_work`` while the relay waits for the broker."""
+        """Called instead of ``do_due_work`` while the broker is unavailable."""
 
     def do_due_work(self, now: float) -> bool:
-        """Does what is due at ``now``, in monotonic seconds. Returns whether it has added rows to the outbox."""
+        """Does the feature's periodic work that is due at ``now`` (monotonic seconds). Returns whether it added rows to the
+        outbox."""
         return False

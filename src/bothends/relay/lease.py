@@ -1,6 +1,6 @@
-"""Runs a relay's main loop under one lease: renews it, shares the lanes with other relays, and reacts to failures.
+"""Runs a relay's main loop under one lease: renews the lease, shares the lanes with other relays, and reacts to failures.
 
-When the lease is lost, ``Relay`` registers again and makes a new ``RelayLease``.
+When the lease is lost, ``Relay`` registers again and creates a new ``LeasedRelayLoop``.
 """
 
 from __future__ import annotations
@@ -56,7 +56,8 @@ _SILENCE_TOPICS_MAX = 20
 
 
 class RelayLease:
-    """Publishes under the registration ``me``. ``replicate`` connects to the database's log; it is None for polling."""
+    """The main loop of a relay for as long as one registration, with the id ``me``, keeps its lease. ``replicate`` opens a
+    connection to the write-ahead log, and is None if the relay only polls."""
 
     def __init__(
         self,
@@ -85,7 +86,8 @@ class RelayLease:
         self._breaker = Breaker()
         self._linger = Linger(settings.batch_max)
         self._may_linger = isinstance(broker, GivesReceipts)
-        """Whether the broker is a database server. The clients of others batch by themselves, or a page costs them little."""
+        """Whether the relay may wait briefly to collect fuller pages. That pays off only if the broker is a database server:
+        the clients of other brokers batch by themselves, or a page costs them little."""
         self.me = me
         renew = self._renew_lease_if_due
         self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, renew, receipts)
@@ -109,7 +111,7 @@ class RelayLease:
             self._watch_unused_slot = UnusedSlotWatch(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
         self._renewed_at = time.monotonic()
         self._stored_source = ""
-        """The source that the last renewal has stored."""
+        """The name of the event source that the last lease renewal stored."""
         self._next_renewal_at = 0.0
         self._next_rotation_at = time.monotonic() + _ROTATE_S
         self._leaving_lanes = 0
@@ -121,7 +123,8 @@ class RelayLease:
     def serve(
         self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float, count_iteration: Callable[[], None]
     ) -> None:
-        """Does what ``Relay.run`` says. Raises FencedOff when the lease is lost, and errors of the database's driver."""
+        """Publishes until ``stop`` is set, then waits up to ``stop_timeout_s`` for the broker's confirmations and deregisters.
+        Raises RelayFencedOff when the lease is lost, and errors of the database driver."""
         deadline: float | None = None
         while True:
             now = time.monotonic()
@@ -132,16 +135,20 @@ class RelayLease:
             if stop.is_set():
                 deadline = now + stop_timeout_s if deadline is None else deadline
                 drained = not self._pipeline.window and not self._retries.rows_in_flight
+                # Stop when everything is confirmed or the timeout is over. Also stop if the broker is down and nothing is
+                # pending, because no further confirmation can arrive.
                 if drained or now >= deadline or (self._breaker.open and not self._pipeline.pending_count()):
                     self._stop_and_deregister(drained)
                     return
             self._do_iteration(now, stopping=stop.is_set())
 
     def _do_iteration(self, now: float, *, stopping: bool) -> None:
+        """Does one iteration of the main loop: collects confirmations, handles failures, sends the next page, or waits."""
         settled = self._pipeline.collect_reports(0)
         if self._pipeline.failure is not None:
             self._recover_from_publish_failure()
         self._report_published()
+        # Timers that fire add rows to the outbox, so fetch at once instead of waiting for the next poll.
         if now >= self._timers.schedule.fire_at and not stopping and self._timers.fire_batch(self._run):
             self._source.request_fetch()
         if self._breaker.open:
@@ -166,7 +173,8 @@ class RelayLease:
                 self._source.request_fetch()
             if self._pipeline.has_room and now >= self._linger.until_s:
                 if time.monotonic() - self._renewed_at > self._settings.lease_s / 2:
-                    # This process was frozen, so another relay may have its lanes.
+                    # The last renewal is so old that this process must have been frozen, and another relay may own its lanes by
+                    # now. Renew first: if the lease is lost, that raises before a page is published a second time.
                     self._renew_lease_and_rebalance(time.monotonic())
                 more = self._fetch_and_send_page(now)
         if not more and not settled:
@@ -174,9 +182,9 @@ class RelayLease:
 
     def _fetch_and_send_page(self, now: float) -> bool:
         window = self._pipeline.window
-        before = len(window)
+        batches_before = len(window)
         more = self._source.fetch_and_send_page(now)
-        if self._may_linger and len(window) > before and window[-1].rows:
+        if self._may_linger and len(window) > batches_before and window[-1].rows:
             self._linger.record_page(len(window[-1].rows), now)
         return more
 
@@ -187,9 +195,10 @@ class RelayLease:
             until = min(until, self._breaker.probe_at)
         elif not stopping:
             until = min(until, self._source.next_fetch_at)
-        left = max(0.0, until - time.monotonic())
-        if self._pipeline.log_pages_to_resend or self._pipeline.publisher_is_full:  # waits for room in the publisher
-            left = max(left, _REPORT_WAIT_S)
+        left_s = max(0.0, until - time.monotonic())
+        # The publisher needs time to free capacity. Without a minimum wait, a fetch that is already due would spin.
+        if self._pipeline.log_pages_to_resend or self._pipeline.publisher_is_full:
+            left_s = max(left_s, _REPORT_WAIT_S)
         elif self._pipeline.sent_since_last_wait and self._pipeline.collect_reports(_WAIT_MIN_S):
             return
         if (linger_s := self._linger.until_s - time.monotonic()) > 0:
@@ -201,14 +210,14 @@ class RelayLease:
         if self._pipeline.window or self._retries.rows_in_flight:
             if self._pipeline.pending_count() and not self._pipeline.failure:
                 if not self._pipeline.has_room or stopping:
-                    left = _REPORT_WAIT_S
-                self._pipeline.collect_reports(min(left, _REPORT_WAIT_S))
+                    left_s = _REPORT_WAIT_S
+                self._pipeline.collect_reports(min(left_s, _REPORT_WAIT_S))
             else:
                 self._wake_up.wait(0.001)
             if self._wake_up.was_notified():
                 self._source.request_fetch()
             return
-        if self._wake_up.wait(min(left, self._settings.renew_s)) and not self._breaker.open:
+        if self._wake_up.wait(min(left_s, self._settings.renew_s)) and not self._breaker.open:
             self._source.request_fetch()
 
     def _report_published(self) -> None:
@@ -229,7 +238,8 @@ class RelayLease:
         self._observe(Stopped(self.me, drained))
 
     def abandon(self) -> None:
-        """Closes everything without waiting. Call it when the registration or the database connection is lost."""
+        """Closes the publishers and the event source without waiting. Call it when the registration or the database connection
+        is lost."""
         self._retries.abandon()
         self._source.abandon()
         self._pipeline.abandon()
@@ -237,7 +247,7 @@ class RelayLease:
     # Lease and lanes
 
     def _renew_lease_and_rebalance(self, now: float) -> None:
-        """Renews the lease, does the periodic upkeep, and takes or gives up lanes until this relay has its fair share."""
+        """Renews the lease, does the periodic maintenance, and takes or gives up lanes until this relay has its fair share."""
         self._source.before_renewal(now)
         stored_source = self._stored_source
         survey = self._renew_lease(now)
@@ -245,7 +255,8 @@ class RelayLease:
         self._run(self._receipts.store_latest())
         self._source.other_relays = survey.others
         self._retries.may_have_work = survey.has_aside
-        # The survey has counted this relay as it was before the renewal.
+        # The survey counted the relays as they were before this renewal. If a dead relay has been removed since, or this relay
+        # has changed its source, those numbers are out of date and are queried again below.
         shares = None if self._deregister_dead_relays(survey.others) or stored_source != self._stored_source else survey.shares
         self._frozen_workers.end_frozen_sessions(now)
         self._watch_unused_slot(now)
@@ -257,10 +268,13 @@ class RelayLease:
         if free and not stands_by and own_lanes.bit_count() < fair_share(live) and not self._leaving_lanes:
             self._take_lanes(fair_share(live) - own_lanes.bit_count())
         elif not self._leaving_lanes:
+            # Lanes are handed over in two steps. First stop fetching them, and remember which batches are still in flight.
             self._leaving_lanes = own_lanes if stands_by else surplus(own_lanes, live)
             self._leaving_batches = list(self._pipeline.window)
             self._pipeline.fetcher.remove_lanes(self._leaving_lanes)
         has_probe_in_flight = any(self._leaving_lanes >> row[LANE] & 1 for row in self._retries.rows_in_flight)
+        # Give the lanes up only after those batches and probes have finished. Otherwise the new owner would start from an older
+        # cursor, and publish the same keys at the same time as this relay.
         if (
             self._leaving_lanes
             and not has_probe_in_flight
@@ -306,7 +320,8 @@ class RelayLease:
         return survey
 
     def _renew_lease_if_due(self) -> None:
-        """Must be called in every wait outside the main loop, so that the lease does not run out."""
+        """Renews the lease if that is due. Must be called in every wait outside the main loop, so that the lease does not
+        expire."""
         if (now := time.monotonic()) >= self._renewed_at + self._settings.renew_s:
             self._renew_lease(now)
 
@@ -324,6 +339,8 @@ class RelayLease:
             return
         mask = mask_of(taken)
         self._pipeline.fetcher.add_lanes(self._run(self._steps.leases.cursors(mask)))
+        # The previous owner may have held keys in these lanes. Assume that it has, so that a new event is checked against the
+        # ``held`` table and cannot overtake an earlier event of its key.
         self._pipeline.blocked_keys.lanes |= mask
         self._pipeline.blocked_keys.clear_cache()
         self._pipeline.hooks.on_lanes_gained()
@@ -349,7 +366,8 @@ class RelayLease:
         causes = self._pipeline.recover()
         self._retries.reset_cached_work()
         if not causes:
-            # The cause is in a report that still waited for another record. Unless its topic is found, this happens again.
+            # No cause was reported, because the report that names it was still waiting for another record. Ask the broker about
+            # the topics: unless the broken one is found, the same failure repeats.
             self._check_topics([topic for topic in unreported if topic not in unavailable])
             if self._retries.broker_error is None and unavailable.keys().isdisjoint(unreported):
                 _log.warning(
@@ -369,7 +387,9 @@ class RelayLease:
     def _pause_for_broker_failure(self, error: PublishError) -> None:
         self._retries.broker_error = None
         self._refusals.failed(self._broker.url, error)
-        if error.lasts:  # the broker answers each probe, so the pauses would not grow
+        # The broker answers pings although it keeps refusing to publish. Each successful ping closes the breaker, so carry the
+        # number of refusals over, or the pauses would never grow.
+        if error.lasts:
             self._breaker.failures = max(self._breaker.failures, self._refusals.count - 1)
         self._breaker.fail(time.monotonic(), random.random(), f"{error.reason}: {error}"[:500])
         self._observe(BrokerPaused(error.reason, self._breaker.failures))
@@ -407,16 +427,17 @@ class RelayLease:
             )
             return
         waiting = next((batch.rows for batch in pipeline.window if not batch.done), [])
-        if away := self._check_topics(list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]):
-            pipeline.failure = PublishError(str(away), blame=Blame.TOPIC, reason=NOT_SENT)
+        if topic_error := self._check_topics(list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]):
+            pipeline.failure = PublishError(str(topic_error), blame=Blame.TOPIC, reason=NOT_SENT)
 
     def _check_topics(self, topics: list[str]) -> PublishError | None:
-        """Marks the unavailable ones of these topics, and returns the last one's error. Stops if the broker is away."""
-        away = None
+        """Asks the broker about each topic and marks those that are unavailable. Returns the last error, if any. Stops early if
+        the broker itself is unavailable."""
+        last_error = None
         for topic in topics:
             self._renew_lease_if_due()
             error = self._retries.check_topic(topic)
             if self._retries.broker_error is not None:
                 break
-            away = error or away
-        return away
+            last_error = error or last_error
+        return last_error

@@ -14,14 +14,15 @@ from bothends.stores.steps import Executor, Run, begin, run
 __all__ = ["BlockedKeys", "PageFetcher"]
 
 FREE_KEYS_MAX = 50_000
-"""Most free keys that ``BlockedKeys`` remembers."""
+"""The maximum number of unblocked keys that ``BlockedKeyFinder`` caches."""
 
 STREAMS_MAX = 4
-"""Most streams that one statement reads."""
+"""The maximum number of streams (groups of lanes that share a cursor) that one statement reads."""
 
 
 class PageFetcher:
-    """Reads this relay's lanes of the outbox table. Has one cursor per stream and requests one page ahead."""
+    """Reads this relay's lanes of the outbox table page by page, and prefetches one page. Lanes that are at the same position
+    share a cursor, called a stream."""
 
     def __init__(self, steps: RelaySteps, executor: Executor, settings: RelaySettings) -> None:
         self._steps = steps
@@ -32,11 +33,12 @@ class PageFetcher:
         """Whether the last page reached the end of the table."""
         self._streams_before_page: list[Stream] = []
         self._prefetched: tuple[list[Stream], Callable[[], Page]] | None = None
-        """A page that was requested ahead, and the streams as they were then. It is only used if they are still the same."""
+        """The prefetched page, with the streams at the time of the request. The page is used only if the streams are
+        unchanged."""
 
     @property
     def lanes(self) -> int:
-        return sum(stream.lanes for stream in self.streams)  # no two have a lane in common
+        return sum(stream.lanes for stream in self.streams)  # streams share no lane, so the sum is the union of the bit masks
 
     def add_lanes(self, cursors: dict[int, Cursor]) -> None:
         self.caught_up = False
@@ -46,7 +48,7 @@ class PageFetcher:
         self.streams = merge([s._replace(lanes=s.lanes & ~lanes) for s in self.streams])
 
     def reload_cursors(self) -> None:
-        """Goes back to the cursors that are stored in the database."""
+        """Resets the cursors in memory to those stored in the database."""
         self.caught_up = False
         self._prefetched = None
         if lanes := self.lanes:
@@ -69,12 +71,12 @@ class PageFetcher:
         return page, bool(rest or (page.full and page.rows))
 
     def undo_last_page(self) -> None:
-        """Takes the last page back, so that its rows are fetched again."""
+        """Moves the cursors back to before the last page, so that its rows are fetched again."""
         self.streams = self._streams_before_page
         self.caught_up = False
 
     def prefetch_page(self) -> None:
-        """Requests the next page, so that the database reads it while this thread makes records."""
+        """Requests the next page without waiting, so that the database reads it while this thread builds records."""
         streams = self.streams[:STREAMS_MAX]
         self._prefetched = None
         if streams:
@@ -83,10 +85,10 @@ class PageFetcher:
 
 
 class BlockedKeys:
-    """Finds blocked keys: those that have rows in ``held``. Caches the other, free keys.
+    """Finds the keys that are blocked because they have rows in the ``held`` table. Caches the keys that are not blocked.
 
-    Only the relay that owns a lane moves rows of it to ``held``, so a free key stays free until this relay holds a row.
-    ``Retries`` also empties the cache every 0.25 s while keys are held.
+    Only the relay that owns a lane moves its rows to ``held``, so an unblocked key stays so until this relay holds a row.
+    ``HeldEventPublisher`` also clears the cache every 0.25 s while keys are held.
     """
 
     def __init__(self, steps: RelaySteps, run: Run) -> None:
@@ -101,17 +103,18 @@ class BlockedKeys:
         self._free_keys.clear()
 
     def flag_blocked_rows(self, rows: Sequence[Row]) -> list[Row]:
-        """Flags rows whose key has held rows. Another flag stays: a delayed event first waits until it is due."""
+        """Returns the rows, with the flag BLOCKED on those whose key has held rows. A row that already has a flag keeps it: a
+        delayed event first waits until it is due."""
         if not self.lanes:
             return list(rows)
         unknown = {(row[TOPIC], row[KEY]) for row in rows if row[KEY] is not None} - self._free_keys
         asked = [(number, *key) for key in unknown if self.lanes >> (number := lane(key[1])) & 1]
-        found: set[tuple[str, bytes]] = self._run(self._steps.held.blocked(sorted(asked))) if asked else set()
+        blocked: set[tuple[str, bytes]] = self._run(self._steps.held.blocked(sorted(asked))) if asked else set()
         if len(self._free_keys) + len(unknown) > FREE_KEYS_MAX:
             self._free_keys.clear()
-        self._free_keys |= unknown - found
-        if not found:
+        self._free_keys |= unknown - blocked
+        if not blocked:
             return list(rows)
         return [
-            (row[0], row[1], BLOCKED, *row[3:]) if not row[FLAG] and (row[TOPIC], row[KEY]) in found else row for row in rows
+            (row[0], row[1], BLOCKED, *row[3:]) if not row[FLAG] and (row[TOPIC], row[KEY]) in blocked else row for row in rows
         ]

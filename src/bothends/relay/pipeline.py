@@ -39,9 +39,9 @@ __all__ = ["FencedOff", "Pipeline"]
 T = TypeVar("T")
 
 WINDOW_BYTES = 32 * 1024 * 1024
-"""Bytes of bodies in flight from which on no further page is sent."""
+"""No further page is sent while the event bodies in flight have at least this many bytes."""
 SMALL_PAGES_MAX = 256
-"""Most pages in flight, as long as all of them together have no more rows than one full page."""
+"""The maximum number of pages in flight while all of them together have no more rows than one full page."""
 _LAST_REPORTS_WAIT_S = 2.0
 
 
@@ -50,7 +50,8 @@ class FencedOff(Exception):
 
 
 class Pipeline:
-    """Sends one relay's batches and settles them: records in the database that their rows are published, held or delayed.
+    """Sends a relay's batches to the broker and settles them, which means recording in the database that their rows are
+    published, held or delayed.
 
     ``renew_lease`` renews the lease if that is due, and is called in every wait.
     """
@@ -82,7 +83,8 @@ class Pipeline:
         self.policies = PublishPolicies(steps.leases, self.run, settings)
         self.hooks = RelayHooks()
         self.restores: Sequence[Restore] = ()
-        """The latest restores of this database, whose waiting events are marked."""
+        """The most recent restores of this database. Events that were waiting in a restored backup get a header that says
+        so."""
         self.rows_sent_alone: Callable[[], list[Row]] = list
         """Returns the rows that ``Retries`` has in flight."""
         self.window: deque[RowBatch] = deque()
@@ -90,7 +92,7 @@ class Pipeline:
         """Unavailable topics. Their rows are held without an attempt to publish them."""
         self.blocked_keys = BlockedKeys(steps, self.run)
         self.has_new_delayed_rows = False
-        """Whether rows were moved to ``delayed`` since ``Retries`` last looked there."""
+        """Whether rows were moved to the ``delayed`` table since ``HeldEventPublisher`` last read it."""
         self._known_outcomes: dict[int, bool] = {}
         """Rows above the stored cursor with a known outcome (True: confirmed, False: held), from a window that failed."""
         self.last_report_at = time.monotonic()
@@ -101,13 +103,13 @@ class Pipeline:
         self.log_pages_to_resend: deque[LogPage] = deque()
         """Pages of the log whose batches failed. They must be sent again before any later page."""
         self.log_position = 0
-        """The position up to which the log is done."""
+        """The position in the write-ahead log up to which all events are settled."""
         self.log_published_count = 0
         """The number of records confirmed since the position was last stored."""
         self.log_cursor: Cursor | None = None
-        """The newest cursor that reading the log has passed. It is still to be stored."""
+        """The newest table cursor that the log reader has passed, and that has not been stored yet."""
         self.publisher_is_full = False
-        """Whether the publisher had no room, and has reported nothing since then."""
+        """Whether the publisher's buffer was full at the last send, and it has reported nothing since."""
         self.sent_since_last_wait = False
         """Whether records were sent since the last wait for reports."""
 
@@ -115,14 +117,18 @@ class Pipeline:
         return run(steps, self._executor)
 
     def run_fenced(self, steps: Steps[bool]) -> None:
-        """Runs fenced steps: if this relay's registration has ended they change nothing, and this raises FencedOff."""
+        """Executes statements that take effect only while this relay's registration is valid. If it has ended, they change
+        nothing, and RelayFencedOff is raised."""
+        # The statements may record rows as published, after which nobody reads them again. So first store the broker's receipt
+        # and whatever the hooks keep of these rows: a crash in between would lose both.
         self._store_broker_receipt()
         self.hooks.before_settling()
         if not self.run(steps):
             raise FencedOff
 
     def begin_fenced(self, steps: Steps[bool]) -> Callable[[], None]:
-        """Sends fenced steps without waiting. Returns a function that waits for them, and may raise FencedOff."""
+        """Sends statements like ``run_fenced``, but without waiting. Returns a function that waits for their result, and raises
+        RelayFencedOff if the registration has ended."""
         answer = begin(steps, self._executor)
 
         def wait() -> None:
@@ -146,7 +152,8 @@ class Pipeline:
 
     @property
     def has_room(self) -> bool:
-        # With nothing pending no report comes: only another try shows whether there is room.
+        # A full publisher is waited for only while records are pending. Otherwise no report would ever arrive to clear the
+        # flag, and only another send can show whether it has capacity.
         if self.publisher_is_full and self.pending_count():
             return False
         if len(self.window) >= self.settings.in_flight_max and (
@@ -157,17 +164,20 @@ class Pipeline:
 
     def fetch_and_send_page(self) -> bool:
         """Fetches and sends one page of the table. Returns whether more rows may be there already."""
-        found = self.fetcher.next_page()
-        if found is None:
+        fetched = self.fetcher.next_page()
+        if fetched is None:
             return False
-        page, more = found
+        page, more = fetched
         if not page.rows:
             return more
         batch = self._triage_rows("stream", page.rows)
         batch.fetched_rows = page.rows
         batch.segments = [(stream.lanes, stream.hwm, stream.snapshot) for stream in page.streams if stream.target is None]
+        # Request the next page first, so that the database reads it while this one is turned into records.
         if more:
             self.fetcher.prefetch_page()
+        # The cursors in memory have already moved past this page. If the publisher is full, move them back, or the page would
+        # be skipped.
         if not self.send(batch):
             self.fetcher.undo_last_page()
         return more
@@ -179,7 +189,8 @@ class Pipeline:
         return batch
 
     def reset_to_table(self) -> None:
-        """Goes back to reading the table, from the stored cursors on. Batches in flight stay in flight."""
+        """Switches from the write-ahead log back to the outbox table, starting at the stored cursors. Batches in flight stay in
+        flight."""
         self.log_pages_to_resend.clear()
         self.fetcher.reload_cursors()
 
@@ -188,9 +199,10 @@ class Pipeline:
         return set().union(*[batch.blocked_keys for batch in self.window])
 
     def _triage_rows(self, kind: Literal["stream", "log"], rows: list[Row]) -> RowBatch:
-        """Makes a batch of new rows. Decides which of them are sent, and which are held, delayed or already done."""
+        """Builds a batch from new rows. Decides which rows are sent, and which are held, delayed or already done."""
         batch = RowBatch(kind, self.blocked_keys.flag_blocked_rows(rows))
         keys_about_to_be_held = self.keys_about_to_be_held()
+        # The usual case: nothing is held, delayed or left from a failure, so all rows are sent.
         if not (
             self.unavailable_topics or self._known_outcomes or keys_about_to_be_held or any([row[FLAG] for row in batch.rows])
         ):
@@ -210,10 +222,13 @@ class Pipeline:
                 )
             elif row[FLAG] == TOO_LARGE:
                 batch.hold_as_dead(row, self.policies.for_row(row), "too_large", str(too_large_error()))
-            elif row[FLAG] == DELAYED:  # before the cases that hold a row, which loses the time at which it is due
+            elif row[FLAG] == DELAYED:
+                # Test this before the cases that hold a row. A held row loses its due time, and would be published too early.
                 batch.delayed_seqs.append(row[SEQ])
             elif row[TOPIC] in self.unavailable_topics:
                 batch.hold(row, "unavailable")
+            # An earlier event of this key is held, or will be once an earlier batch or this one is settled. Sending this event
+            # now would overtake it.
             elif row[FLAG] == BLOCKED or key in keys_about_to_be_held or key in batch.blocked_keys:
                 batch.hold(row, "behind")
             else:
@@ -222,18 +237,20 @@ class Pipeline:
         return batch
 
     def rows_in_flight(self) -> list[Row]:
-        """Returns the rows that were sent, and that the hooks have not been given as confirmed."""
+        """Returns the rows that were sent to the broker and have not yet been passed to the ``on_confirmed`` hook."""
         return [*self.rows_sent_alone(), *(row for batch in self.window if not batch.given_to_hooks for row in batch.rows)]
 
     def make_records(self, rows: Sequence[Row]) -> Checked:
-        """Makes the records that are sent next. Raises ValueError as ``outgoing`` does."""
+        """Converts rows into broker records, after applying the hooks and marking restored events. Raises ValueError if a row's
+        attributes or headers are invalid."""
         rows = self.hooks.before_sending(rows)
         if self.restores:
             rows = self.run(mark_restored(self._admin, self.restores, rows))
         return outgoing(rows)
 
     def send(self, batch: RowBatch) -> bool:
-        """Gives one batch to the publisher. Returns False, and does nothing, if it has no room."""
+        """Hands one batch to the publisher and adds it to the window. Returns False, without sending, if the publisher is
+        full."""
         try:
             records = self.make_records(batch.rows)
         except ValueError:
@@ -243,6 +260,8 @@ class Pipeline:
             if self._publisher is None:
                 self._publisher = self.new_publisher(self.name)
                 self._last_batch_number = 0
+            # Measure the publisher's silence from this send. Otherwise the idle time before it would look like a stuck
+            # publisher.
             if not self._publisher.pending():
                 self.last_report_at = time.monotonic()
             try:
@@ -260,7 +279,8 @@ class Pipeline:
         return True
 
     def _remove_unreadable_rows(self, batch: RowBatch) -> None:
-        """Takes out rows that cannot be read; they are dead. Later rows of their keys go to ``held``, or stay there."""
+        """Removes the rows that cannot be converted into records from the batch; they become dead letters. Later rows of their
+        keys are moved to ``held``, or stay there."""
         good: list[Row] = []
         for row, error in with_read_errors(batch.rows):
             if error and batch.kind == "held":
@@ -304,10 +324,13 @@ class Pipeline:
                 self.failure = self.failure or next(iter(report.failures.values()))
 
     def _settle_finished_batches(self) -> bool:
-        """Settles the confirmed batches at the front of the window. Returns whether it has done anything.
+        """Settles the confirmed batches at the front of the window. Returns whether it did anything.
 
-        A batch of the table that the hooks store takes two calls, so that nothing waits for their insert.
+        If the hooks store confirmed rows, a batch from the outbox table takes two calls: the first starts the hooks' insert,
+        and the second settles the batch. That way nothing waits for the insert.
         """
+        # Settle only from the front, even if later batches were confirmed first. Storing a later cursor would skip the
+        # unconfirmed rows before it after a crash.
         ready: list[RowBatch] = []
         while (
             self.window and self.window[0].done and not self.window[0].failures and not self._is_due_for_hooks(self.window[0])
@@ -355,6 +378,7 @@ class Pipeline:
                 self.count_by_topic([row for row in batch.fetched_rows if self._known_outcomes.get(row[SEQ])])
             for seq in batch.known_seqs:
                 self._known_outcomes.pop(seq, None)
+            # Rows were held just now, so keys that are cached as unblocked may be blocked.
             if batch.blocked_lanes:
                 self.blocked_keys.lanes |= batch.blocked_lanes
                 self.blocked_keys.clear_cache()
@@ -368,7 +392,8 @@ class Pipeline:
     def _settle_table_batches(self, ready: Sequence[RowBatch]) -> None:
         segments: list[Segment] = []
         for batch in ready:
-            # The last segment has the page's count and rows. A page within a large late transaction has no segments.
+            # The page's rows and their count are attached to its last segment. A page in the middle of a large transaction that
+            # committed late has no segments.
             done = [Segment(*cursor, 0) for cursor in batch.segments]
             if done:
                 done[-1] = done[-1]._replace(
@@ -381,7 +406,7 @@ class Pipeline:
             self.run_fenced(self.steps.rows.settle(self.me, newest(segments), holds, delays))
 
     def _settle_log_batches(self, ready: Sequence[RowBatch]) -> None:
-        """Notes finished pages of the log in memory; ``WalReader`` stores the position later."""
+        """Records in memory that these pages of the write-ahead log are done. ``WalReader`` stores the position later."""
         self._store_broker_receipt()
         holds = [hold for batch in ready for hold in batch.holds]
         delays = [seq for batch in ready for seq in batch.delayed_seqs]
@@ -414,16 +439,18 @@ class Pipeline:
     # Failures
 
     def recover(self) -> dict[str, PublishError]:
-        """Recovers from a failure: closes the publisher, remembers the known outcomes, holds rejected rows, and goes
-        back to the stored cursors. Returns the first cause of each topic, or under "" an error that is no record's."""
+        """Recovers from a publishing failure: closes the publisher, remembers which rows were confirmed, holds the rejected
+        rows, and resets the cursors to the stored ones. Returns the first error of each topic, or an error that belongs to no
+        record under the key ""."""
         deadline = time.monotonic() + _LAST_REPORTS_WAIT_S
         while self._publisher is not None and self._publisher.pending() and time.monotonic() < deadline:
             self._apply_publisher_reports(self._publisher.poll(0.05))
             self._renew_lease()
-            # A client that a record has broken reports that first, and only afterwards which record it was.
+            # When a record breaks the client, the client first reports that it is broken, and only later which record did it.
+            # So keep polling until both are known.
             if self._publisher.broken() is not None and self._find_first_error_per_topic():
                 break
-        last = (self._publisher.broken() if self._publisher is not None else None) or self.failure
+        last_error = (self._publisher.broken() if self._publisher is not None else None) or self.failure
         self.abandon()
         self._renew_lease()
         self.failure = None
@@ -434,18 +461,22 @@ class Pipeline:
         for batch in self.window:
             if batch.done and batch.kind in ("held", "delayed"):
                 self._recover_held_or_delayed_batch(batch)
-            elif batch.done:  # now, since a later row of their key may be held, and published before they are read again
+            elif batch.done:
+                # Pass the confirmed rows to the hooks now, not when they are fetched again. A later row of their key may be
+                # held and published before then, and the hooks would see the key out of order.
                 self.hooks.on_confirmed([row for index, row in enumerate(batch.rows) if index not in batch.failures])
         for kind in ("stream", "log"):
             to_hold, outcomes = triage_failed_batches([batch for batch in self.window if batch.kind == kind], unavailable)
             if to_hold.holds:
                 self.settle([to_hold])
+            # The cursors are reset below, so these rows are fetched again. Remembering their outcomes keeps them from being
+            # published or held twice.
             self._known_outcomes |= outcomes
         self.log_pages_to_resend.extendleft(reversed([b.log_page for b in self.window if b.log_page is not None]))
         self.window.clear()
         self.fetcher.reload_cursors()
-        if not causes and last is not None and last.reason != NOT_SENT:
-            causes[""] = last
+        if not causes and last_error is not None and last_error.reason != NOT_SENT:
+            causes[""] = last_error
         return causes
 
     def _find_first_error_per_topic(self) -> dict[str, PublishError]:
@@ -458,7 +489,8 @@ class Pipeline:
         return first
 
     def _recover_held_or_delayed_batch(self, batch: RowBatch) -> None:
-        """Settles the confirmed rows of held or delayed events, and marks the rejected ones to be sent alone."""
+        """Settles the confirmed rows of a failed batch of held or delayed events, and marks its rejected rows to be sent
+        alone."""
         refused = rejected_rows(batch)
         batch.rows = [row for index, row in enumerate(batch.rows) if index not in batch.failures]
         if batch.kind == "delayed":

@@ -49,7 +49,7 @@ _ATTRIBUTE_HEADERS = {name: f"ce_{name}" for name in ATTRIBUTES}
 
 
 class _HeaderCache(dict[Any, tuple[str, bytes]]):
-    """Caches the headers of one name by their value, at most ``_CACHED_MAX`` of them."""
+    """Caches the encoded ``(name, value)`` pairs of one header by value. Holds at most ``_CACHED_MAX`` entries."""
 
     def __init__(self, name: str, encode: Callable[[Any], bytes]) -> None:
         super().__init__()
@@ -77,10 +77,10 @@ def outgoing(rows: Sequence[Row]) -> Checked:
     append = records.append
     envelope: tuple[Any, ...] = ()
     source_header = type_header = version_header = content_type_header = _SPEC_HEADER
-    last_own: bytes | None = None
-    own_pairs: list[tuple[str, bytes]] = []
+    last_packed_headers: bytes | None = None
+    custom_headers: list[tuple[str, bytes]] = []
     for row in rows:
-        id, source, type, topic, key, body, content, time, version, attributes, own = row[_EVENT_COLUMNS]
+        id, source, type, topic, key, body, content, time, version, attributes, packed_headers = row[_EVENT_COLUMNS]
         if envelope != (source, type, version, content):
             envelope = (source, type, version, content)
             source_header = _source_headers[source]
@@ -88,7 +88,7 @@ def outgoing(rows: Sequence[Row]) -> Checked:
             version_header = _version_headers[version]
             if content is not None:
                 content_type_header = _content_type_headers[content]
-        # A row without a type is the copy of a dead letter or of a kept event. It has all of its headers as its own.
+        # A row without a type is a copy of a dead letter or of a kept event. Its stored headers are already complete.
         headers = [_SPEC_HEADER, ("ce_id", id), source_header, type_header, ("ce_time", time), version_header] if type else []
         if content is not None:
             headers.append(content_type_header)
@@ -103,19 +103,19 @@ def outgoing(rows: Sequence[Row]) -> Checked:
             pairs = [(_ATTRIBUTE_HEADERS.get(n) or f"ce_{n}", v.encode()) for n, v in unpack_attributes(attributes).items()]
             _refuse_nul_in_header_names(pairs)
             headers += pairs
-        if own is not None:
-            if own != last_own:
-                own_pairs = unpack_headers(own)
-                if b"\0" in own:
-                    _refuse_nul_in_header_names(own_pairs)
-                last_own = own
-            headers += own_pairs
+        if packed_headers is not None:
+            if packed_headers != last_packed_headers:
+                custom_headers = unpack_headers(packed_headers)
+                if b"\0" in packed_headers:
+                    _refuse_nul_in_header_names(custom_headers)
+                last_packed_headers = packed_headers
+            headers += custom_headers
         append(new(cls, (topic, key, body, headers)))
     return records
 
 
 def added_at(row: Row) -> float:
-    """Returns the event's own time in Unix seconds, which the application's clock has set; 0 if it cannot be read."""
+    """Returns the event's time, as set by the application's clock, in Unix seconds. Returns 0 if it cannot be parsed."""
     try:
         return max(0.0, datetime.fromisoformat(row[TIME].decode()).timestamp())
     except (ValueError, OverflowError, OSError):
@@ -123,7 +123,7 @@ def added_at(row: Row) -> float:
 
 
 def is_resent(row: Row) -> bool:
-    """Returns whether the row is the copy of a kept event."""
+    """Returns whether the row is a copy of a kept event that is being resent."""
     return not row[TYPE] and bool(row[ID].startswith(_RESENT_ID_PREFIX))
 
 
@@ -134,13 +134,14 @@ def _refuse_nul_in_header_names(pairs: Sequence[tuple[str, bytes]]) -> None:
 
 
 def with_read_errors(rows: Sequence[Row]) -> list[tuple[Row, str]]:
-    """Pairs each row with the error that prevents making its record. It is empty for readable rows, which ``add`` writes."""
-    found: list[tuple[Row, str]] = []
+    """Pairs each row with the text of the error that prevents converting it into a record. The text is empty for a valid row,
+    and ``add`` writes only valid rows."""
+    results: list[tuple[Row, str]] = []
     for row in rows:
         try:
             outgoing([row])
         except ValueError as error:
-            found.append((row, f"{type(error).__name__}: {error}"))
+            results.append((row, f"{type(error).__name__}: {error}"))
         else:
-            found.append((row, ""))
-    return found
+            results.append((row, ""))
+    return results

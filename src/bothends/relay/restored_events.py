@@ -1,4 +1,5 @@
-"""Marks the events that waited in a restored backup, since its original may have published them (ADR 57)."""
+"""Marks the events that were still unpublished in a restored backup, because the original database may have published them
+since (ADR 57)."""
 
 from __future__ import annotations
 
@@ -17,10 +18,12 @@ __all__ = ["mark_restored"]
 
 
 def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
-    """Returns ``rows``, with the header ``bothends-restored`` on each that the original may have published well before the
-    restore. Raises ValueError if the headers of such a row cannot be read."""
+    """Returns ``rows``, adding the header ``bothends-restored`` to each row that the original database may have published well
+    before it was restored from a backup. Raises ValueError if the headers of such a row cannot be read."""
     seqs = {
-        row[SEQ] for row in rows if row[TYPE] not in ("", manifests.TYPE) and any(_was_in_backup(row, one) for one in known)
+        row[SEQ]
+        for row in rows
+        if row[TYPE] not in ("", manifests.TYPE) and any(_was_in_backup(row, restore) for restore in known)
     }
     if not seqs:
         return rows
@@ -30,24 +33,26 @@ def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]
 
 
 def _was_in_backup(row: Row, restore: Restore) -> bool:
-    """The event of a timer gets its number only when it fires. Its time says whether the original may have fired it."""
+    """Returns whether the row was in the restored backup. A timer's event gets its sequence number only when the timer fires,
+    so its time decides whether the original database may have fired it too."""
     return restore.has(row[SEQ]) or (has_fired_time(row[TIME]) and added_at(row) < restore.until)
 
 
 def _add_restored_header(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> Row:
-    """Adds the header if the row was ready to be published well before a restore.
+    """Returns the row with the header ``bothends-restored`` added, if it was ready to be published well before a restore.
 
-    Only the event's own time shows that it was added after a promotion or to a restored file. A time in the future is ignored.
+    Only the event's own time shows that it was added after a promotion, or to a restored file. A time in the future is ignored.
     """
     added_s = added_at(row)
     ready_s = max(due_s, added_s if added_s <= now_s + restores.RECENT_S else 0.0)
     firsts = [
         first
-        for one in known
-        if _was_in_backup(row, one) and (first := max(one.since, ready_s)) < one.until - restores.RECENT_S
+        for restore in known
+        if _was_in_backup(row, restore) and (first := max(restore.since, ready_s)) < restore.until - restores.RECENT_S
     ]
     if not firsts:
         return row
     header = resent.encode(resent.Resent(resent.RESTORE, first=min(firsts), sent=now_s))
-    own = [] if row[HEADERS] is None else unpack_headers(row[HEADERS])
-    return (*row[:HEADERS], pack_headers([header, *own]), *row[HEADERS + 1 :])  # a schema's two headers must stay the last
+    headers = [] if row[HEADERS] is None else unpack_headers(row[HEADERS])
+    # Prepend the header, because the two headers that carry a schema must remain the last ones.
+    return (*row[:HEADERS], pack_headers([header, *headers]), *row[HEADERS + 1 :])

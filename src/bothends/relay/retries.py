@@ -1,5 +1,5 @@
-"""Publishes events that could not go out with the others, in order per key: refused events (each alone), events that waited
-behind them, events of topics that were unavailable, and delayed events."""
+"""Publishes the events that could not be sent with the others, in order per key: rejected events (each alone), events that
+waited behind them, events of topics that were unavailable, and delayed events."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from bothends.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC,
 __all__ = ["Retries"]
 
 PERMANENT_REASONS = frozenset({"too_large", "invalid", "unreadable"})
-"""Reasons for which a retry cannot help. Such an event is dead when it is rejected alone for the first time."""
+"""Rejection reasons that a retry cannot fix. Such an event becomes a dead letter the first time it is rejected on its own."""
 UNAVAILABLE_TOPICS_MAX = 1000
 BROKER_TIMEOUT_S = 0.9
 """Longest wait for the broker, in seconds. Must be below 1 s, since the lease is renewed each second."""
@@ -34,8 +34,8 @@ _BATCH_ROWS_MAX = 250
 
 
 class ProbePublisher:
-    """Sends one record at a time through a publisher of its own, so that a rejection can only be about this record. The
-    pipeline goes on meanwhile. After a failure the publisher is abandoned, as the broker contract requires."""
+    """Sends one record at a time through a separate publisher, so that a rejection can only be about that record. The main
+    pipeline continues meanwhile. After a failure the publisher is abandoned, as the broker contract requires."""
 
     def __init__(self, pipeline: Pipeline, name: str) -> None:
         self._pipeline = pipeline
@@ -47,7 +47,8 @@ class ProbePublisher:
         self.row: Row | None = None
 
     def send(self, row: Row) -> PublishError | None:
-        """Sends ``row``. Returns the error if it is refused at once; else ``poll_answer`` has the broker's answer later."""
+        """Sends ``row``. Returns the error if it is rejected at once. Otherwise ``poll_answer`` later returns the broker's
+        answer."""
         try:
             records = self._pipeline.make_records([row])
         except ValueError as error:
@@ -66,12 +67,14 @@ class ProbePublisher:
         return None
 
     def poll_answer(self) -> tuple[Row, PublishError | None] | None:
-        """Returns the row and its error (None: the broker confirmed it). Returns None while there is no answer."""
+        """Returns the row that was sent and its error, which is None if the broker confirmed it. Returns None while the broker
+        has not answered."""
         if self.row is None or self._publisher is None:
             return None
         row = self.row
         reports = self._publisher.poll(0) or self._await_report_if_broken(self._publisher)
         error = reports[0].failures.get(0) if reports else self._publisher.broken()
+        # "Not sent" only says that something else failed. Prefer the publisher's own error, which names the cause.
         if error is not None and error.reason == NOT_SENT:
             error = self._publisher.broken() or error
         if error is None and not reports:
@@ -85,7 +88,8 @@ class ProbePublisher:
 
     @staticmethod
     def _await_report_if_broken(publisher: Publisher) -> list[BatchReport]:
-        """Waits for the report on this record. A client that a record has broken reports that first, and then why."""
+        """If the publisher is broken, waits briefly for its report on the pending record. A client that a record has broken
+        first reports that it is broken, and only later why."""
         deadline = time.monotonic() + BROKER_TIMEOUT_S
         while publisher.broken() is not None and publisher.pending() and time.monotonic() < deadline:
             if reports := publisher.poll(0.05):
@@ -121,12 +125,12 @@ class Retries:
         self._next_release_at = 0.0
         self._has_due_delayed_rows = False
         self.may_have_work = True
-        """Whether there may be held or delayed work. While there is none, only the renewals of the lease look for it."""
+        """Whether there may be held or delayed rows to process. While this is False, only the lease renewals check for them."""
         self.broker_error: PublishError | None = None
-        """A failure of the broker itself that a probe has met."""
+        """An error of the broker itself, not of a topic or an event, that a probe has run into."""
 
     def on_lanes_gained(self) -> None:
-        """Loads the topics that other relays found unavailable for the lanes of this one. Each is probed at once."""
+        """Loads the topics that the previous owners of this relay's lanes found unavailable. Each is probed at once."""
         for topic in self._run(self._held.unavailable_topics(self._pipeline.fetcher.lanes, UNAVAILABLE_TOPICS_MAX)):
             if topic not in self._recovered_topics:
                 self._unavailable_topics.setdefault(topic, Breaker(reason="another relay found it unavailable"))
@@ -143,7 +147,7 @@ class Retries:
         self._unavailable_topics[topic].fail(time.monotonic(), random.random(), str(error))
 
     def check_topic(self, topic: str) -> PublishError | None:
-        """Asks the broker about a topic. Returns the error, which is noted, if the topic or the broker cannot be used."""
+        """Asks the broker whether a topic is usable. If the topic or the broker is not, records the error and returns it."""
         try:
             state = self._broker.topic(topic, BROKER_TIMEOUT_S)
         except PublishError as error:
@@ -151,12 +155,13 @@ class Retries:
             return error
         if state.state == "ok":
             return None
-        away = PublishError(f"topic {topic!r}: {state.state} {state.detail}", blame=Blame.TOPIC, reason=state.state)
-        self.mark_topic_unavailable(topic, away)
-        return away
+        topic_error = PublishError(f"topic {topic!r}: {state.state} {state.detail}", blame=Blame.TOPIC, reason=state.state)
+        self.mark_topic_unavailable(topic, topic_error)
+        return topic_error
 
     def reset_cached_work(self) -> None:
-        """Forgets what was read from ``held``. Must be called after a window was dropped, since rows may have changed."""
+        """Discards what was read from the ``held`` table. Must be called after the batches in flight were dropped, because the
+        rows may have changed."""
         self._rows_to_send_alone.clear()
         self._next_survey_at = 0.0
         self._next_release_at = 0.0
@@ -174,7 +179,7 @@ class Retries:
     # Each iteration of the relay's loop
 
     def do_due_work(self) -> None:
-        """Does the work that is due. Waits at most ``BROKER_TIMEOUT_S`` seconds for the broker."""
+        """Retries, releases and probes whatever is due. Waits at most ``BROKER_TIMEOUT_S`` seconds for the broker."""
         self.collect_probe_answers()
         now = time.monotonic()
         expects_work = self.may_have_work or self._pipeline.blocked_keys.lanes
@@ -192,6 +197,8 @@ class Retries:
         self._probe_unavailable_topic(now)
         if now < self._next_release_at or not self._pipeline.has_room:
             return
+        # Rows stay in ``held`` or ``delayed`` until their batch is settled. Reading those tables again before that would send
+        # the same rows twice.
         if any(batch.kind in ("held", "delayed") for batch in self._pipeline.window):
             return
         if not (self._release_rows_of_recovered_topics() or self._release_due_held_rows() or self._send_due_delayed_rows()):
@@ -202,6 +209,7 @@ class Retries:
             self._record_probe_outcome(*event)
         if (topic := self._topic_probe.poll_answer()) is not None:
             row, error = topic
+            # A rejection of the event itself also shows that its topic is reachable again.
             if error is None or error.blame is Blame.MESSAGE:
                 self._mark_topic_available(row[TOPIC])
             self._record_probe_outcome(row, error)
@@ -213,6 +221,8 @@ class Retries:
             self._apply_operator_requests()
             work = self._run(self._held.work(self._pipeline.fetcher.lanes))  # a skipped row may block its key again
         self._pipeline.has_new_delayed_rows = False
+        # A batch in flight may be about to hold rows that the query could not see yet. Its lanes must stay marked, or later
+        # events of those keys would not be checked.
         in_flight = 0
         for batch in self._pipeline.window:
             in_flight |= batch.blocked_lanes
@@ -226,7 +236,7 @@ class Retries:
         self._pipeline.blocked_keys.clear_cache()
 
     def _apply_operator_requests(self) -> None:
-        """Carries out what operators have asked for. A request for a row that is being published now waits."""
+        """Carries out operators' requests for held rows. A request for a row that is being published right now is postponed."""
         batches = [batch.rows for batch in self._pipeline.window if batch.kind == "held"]
         seqs_in_flight = {row[SEQ] for rows in (self.rows_in_flight, *batches) for row in rows}
         for seq, request in self._run(self._held.requests(self._pipeline.fetcher.lanes, _REQUESTS_MAX)):
@@ -277,17 +287,17 @@ class Retries:
         self._next_release_at = 0.0
 
     def _release_due_held_rows(self) -> bool:
-        """Queues refused rows whose time has come to be sent alone. Sends rows that only waited in one batch. Returns whether
-        there was one."""
+        """Queues the rejected rows whose retry is due, to be sent alone. Sends the rows that only waited behind them as one
+        batch. Returns whether there was such a batch."""
         if not self._pipeline.blocked_keys.lanes or self._rows_to_send_alone or self._event_probe.row is not None:
             return False
         heads = self._run(self._held.due(self._pipeline.fetcher.lanes, sorted(self._unavailable_topics), _HEADS_MAX))
         self._rows_to_send_alone.extend(row for row in heads if row[STATE] == "retrying")
-        room = min(self._pipeline.settings.batch_max, _BATCH_ROWS_MAX)
+        max_rows = min(self._pipeline.settings.batch_max, _BATCH_ROWS_MAX)
         rows: list[Row] = []
         for lane, topic, key in dict.fromkeys((h[LANE], h[TOPIC], h[KEY]) for h in heads if h[STATE] == "behind"):
-            if len(rows) < room:
-                following = self._run(self._held.run(lane, topic, key, room - len(rows)))
+            if len(rows) < max_rows:
+                following = self._run(self._held.run(lane, topic, key, max_rows - len(rows)))
                 rows += takewhile(lambda row: row[STATE] == "behind", following)
         if rows:
             self._pipeline.send(RowBatch("held", rows))
@@ -298,7 +308,7 @@ class Retries:
     def _probe_unavailable_topic(self, now: float) -> None:
         if self._topic_probe.row is not None:
             return
-        due = [(found.probe_at, topic) for topic, found in self._unavailable_topics.items() if now >= found.probe_at]
+        due = [(breaker.probe_at, topic) for topic, breaker in self._unavailable_topics.items() if now >= breaker.probe_at]
         if not due:
             return
         topic = min(due)[1]
@@ -318,8 +328,8 @@ class Retries:
         self._next_release_at = 0.0
 
     def _release_rows_of_recovered_topics(self) -> bool:
-        """Publishes held rows of topics that are available again. Those whose key waits for another reason stay behind it.
-        Returns whether there were any rows."""
+        """Publishes the held rows of topics that are available again. A row whose key is also blocked for another reason stays
+        held. Returns whether there were any rows."""
         for topic in list(self._recovered_topics):
             waiting = self._run(self._held.waiting(self._pipeline.fetcher.lanes, topic, _BATCH_ROWS_MAX))
             behind = [row[SEQ] for row, has_blocker in waiting if has_blocker]
@@ -328,6 +338,8 @@ class Retries:
             rows = [row for row, has_blocker in waiting if not has_blocker]
             if rows:
                 self._pipeline.send(RowBatch("held", rows))
+            # A batch in flight may still move rows of this topic to ``held``. If the topic were forgotten now, nothing would
+            # release them.
             elif not waiting and not any(h.state == "unavailable" for batch in self._pipeline.window for h in batch.holds):
                 self._recovered_topics.remove(topic)
             if waiting:

@@ -14,14 +14,14 @@ from bothends.relay.batches import NOT_SENT
 __all__ = ["SchemaIdPublisher"]
 
 _REGISTRY_WAIT_S = 0.5
-"""Longest wait of one batch for the registry. The lease is renewed before it, and must last longer."""
+"""The longest time that one batch waits for the registry. The lease is renewed before the wait, and must outlast it."""
 
 
 class SchemaIdPublisher:
-    """Wraps a publisher, and writes schema ids into its records.
+    """Wraps a publisher, and writes the schema registry's ids into the bodies of its records.
 
-    A record that gets no id fails as if its topic were unavailable, which costs no attempt. As the broker contract requires,
-    the records before it are sent, and none after it.
+    A record that gets no id fails as if its topic were unavailable, without using a retry. As the broker contract requires, the
+    records before it are sent, and none after it.
     """
 
     def __init__(self, inner: Publisher, registry: Registry, renew_lease: Callable[[], None]) -> None:
@@ -55,8 +55,8 @@ class SchemaIdPublisher:
         last = {name: value.decode(errors="replace") for name, value in record.headers[-2:]}
         if list(last) != [SCHEMA, SUBJECT] or record.value is None or not record.value.startswith(NO_ID):
             return record
-        kind, _, subject = last[SUBJECT].partition(" ")
-        id = self._registry.register(subject, kind, last[SCHEMA], wait_s=wait_s)
+        schema_type, _, subject = last[SUBJECT].partition(" ")
+        id = self._registry.register(subject, schema_type, last[SCHEMA], wait_s=wait_s)
         if id is None:
             raise RegistryError(f"{self._registry.url} has not answered yet")
         return record._replace(value=id.to_bytes(len(NO_ID)) + record.value[len(NO_ID) :], headers=record.headers[:-2])

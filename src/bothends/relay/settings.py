@@ -21,8 +21,8 @@ _STORED_FIELDS = ("attempts", "first_s", "factor", "cap_s", "then")
 
 @dataclass(frozen=True, slots=True)
 class RelaySettings:
-    """Times are seconds. ``renew_s`` must be well below ``lease_s``, which should be the same for all relays of a
-    database. With ``adopt`` the relay publishes to this broker although the database records another one."""
+    """The settings of one relay. Times are in seconds. ``renew_s`` must be well below ``lease_s``, which should be the same for
+    all relays of a database. With ``adopt`` the relay publishes to this broker although the database records another one."""
 
     publish: Retry = field(default_factory=lambda: Retry(attempts=10, then="hold"))
     """Policy for events that the broker refuses, if their service has stored none of its own."""
@@ -50,14 +50,16 @@ class RelaySettings:
     """Whether published records are counted by topic, for metrics."""
     runtime_dir: str | None = None
     registry: Registry | None = None
-    """Gives schemas their ids. With None, as in the test kit, each record carries its schema in a header."""
+    """The schema registry that assigns ids to schemas. With None, as in the test kit, each record carries its schema in a
+    header."""
     keeps: Mapping[str, float | None] = field(default_factory=dict)
     """The seconds for which this application's services keep published events, by source. None: not at all."""
 
 
 class PublishPolicies:
-    """Finds the policy for a refused event. Applications can share an outbox, so a relay also publishes the events of others.
-    Each relay stores the policies of its own application in the database, where the others read them."""
+    """Finds the retry policy for an event that the broker has rejected. Applications can share an outbox, so a relay may
+    publish other applications' events. Each relay therefore stores its own application's policies in the database, where the
+    other relays read them."""
 
     def __init__(self, leases: LeaseSteps, run: Run, settings: RelaySettings) -> None:
         self._leases = leases
@@ -69,12 +71,14 @@ class PublishPolicies:
                 run(leases.restamp(PUBLISH + source, encoded))
 
     def for_row(self, row: Row) -> Retry:
-        """Returns the policy for this row. A copy that cannot be resent must not hold the new events of its key."""
+        """Returns the retry policy for this row. A resent copy always gets a limited number of attempts and then lets its key
+        pass, because it must not hold up the key's new events."""
         policy = self._find_policy_of_source(row[SOURCE])
         return replace(policy, attempts=policy.attempts or 10, then="pass") if is_resent(row) else policy
 
     def _find_policy_of_source(self, source: str) -> Retry:
-        """Reads another application's policy each time, since refusals are rare."""
+        """Returns the retry policy for the events of ``source``. Another application's policy is read from the database each
+        time, because rejections are rare."""
         if source in self._settings.policies:
             return self._settings.policies[source]
         encoded = self._run(self._leases.recorded(PUBLISH + source))

@@ -18,7 +18,8 @@ _SYSTEMS = {"amqp": "rabbitmq", "amqps": "rabbitmq", "rediss": "redis"}
 
 
 class TracedPublisher:
-    """Wraps the publisher of the broker at ``url``. At most one span is open for each record in flight."""
+    """Wraps the publisher of the broker at ``url``, and records a tracing span for each traced record until the broker
+    answers."""
 
     def __init__(self, inner: Publisher, spans: Spans, url: str) -> None:
         scheme = url.partition(":")[0]
@@ -29,8 +30,9 @@ class TracedPublisher:
 
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         began_ns = time.time_ns()
-        self._inner.send(batch, records)  # first, since a publisher without room sends nothing
-        self._open_spans[batch] = [self._spans.send(self._system, one.topic, one.headers, began_ns) for one in records]
+        # Send before opening the spans. A full publisher raises and sends nothing, and its spans would never be ended.
+        self._inner.send(batch, records)
+        self._open_spans[batch] = [self._spans.send(self._system, record.topic, record.headers, began_ns) for record in records]
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
         return self._end_reported_spans(self._inner.poll(timeout_s))

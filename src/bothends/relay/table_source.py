@@ -19,13 +19,13 @@ _WAIT_MIN_S = 0.001
 
 
 class TableSource:
-    """The source of events that every relay has: the outbox table. ``WalSource`` extends it, and falls back to it.
+    """Polls the outbox table for events. Every relay has this source; ``WalSource`` extends it, and falls back to it.
 
-    Every method is called in the relay's thread, and may raise FencedOff. ``now`` is in monotonic seconds.
+    Every method is called in the relay's thread, and may raise RelayFencedOff. ``now`` is in monotonic seconds.
     """
 
     fallback_reason = ""
-    """Why this is not the configured source."""
+    """Why the relay does not use the configured source. Empty if it does."""
     needs_all_lanes = False
     """Whether this relay needs every lane. The other relays then give up theirs at their next renewal."""
     other_relays: Sequence[tuple[int, str]] = ()
@@ -35,7 +35,7 @@ class TableSource:
         self._pipeline = pipeline
         self._settings = pipeline.settings
         self.next_fetch_at = 0.0
-        """When the next poll is due, unless ``wait_for_events`` returns True before."""
+        """When the next poll is due, unless ``wait_for_events`` returns True earlier."""
         self._poll_interval_s = self._settings.poll_busy_s
         self._last_rows_at = time.monotonic()
         self._next_store_at = time.monotonic() + _STORE_IDLE_CURSORS_S
@@ -46,31 +46,33 @@ class TableSource:
         return "poll"
 
     def before_renewal(self, now: float) -> None:
-        """Updates what the source has stored in the database. Must be called before each renewal of the lease."""
+        """Stores the source's progress in the database, if that is due. Must be called before each renewal of the lease."""
         if now >= self._next_store_at:
             self._next_store_at = now + _STORE_IDLE_CURSORS_S
             self._pipeline.store_idle_cursors()
 
     def advance_phase(self, now: float, *, broker_away: bool) -> None:
-        """Takes the next step towards reading the log, if one is due; never waits. The table needs none."""
+        """Takes the next step in switching to the write-ahead log, if one is due, and never waits. Does nothing when only the
+        table is polled."""
 
     def fetch_and_send_page(self, now: float) -> bool:
         """Gives the next page to the pipeline, if one is due. Returns whether another one may be there already."""
         if now + _WAIT_MIN_S < self.next_fetch_at:
             return False
         window = self._pipeline.window
-        before = len(window)
+        batches_before = len(window)
         more = self._pipeline.fetch_and_send_page()
-        found = len(window) > before
-        if found:
+        has_new_batch = len(window) > batches_before
+        if has_new_batch:
             self._last_rows_at = now
+        # The page was full, or further lanes are unread, so there is a backlog: fetch again without a pause.
         if more:
             self.next_fetch_at = now
-            return found
+            return has_new_batch
         self._poll_interval_s = pause_s(
             self._poll_interval_s,
             took_s=time.monotonic() - now,
-            rows=len(window[-1].rows) if found else 0,
+            rows=len(window[-1].rows) if has_new_batch else 0,
             busy=now - self._last_rows_at < _BUSY_S,
             busy_s=self._settings.poll_busy_s,
             idle_s=self._settings.poll_idle_s,
@@ -88,7 +90,7 @@ class TableSource:
         return False
 
     def stop(self) -> None:
-        """Stores the position and leaves the source to other relays, when this one stops."""
+        """Stores the position and hands the source over to other relays. Called when this relay stops."""
 
     def abandon(self) -> None:
         """Closes connections and does nothing else. Called when the registration or the database connection is lost."""

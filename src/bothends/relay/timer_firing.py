@@ -14,14 +14,15 @@ from bothends.telemetry import logs
 __all__ = ["TimerFiring"]
 
 RETRY_S = 60.0
-"""Seconds after which a timer is tried again whose event the outbox has refused."""
+"""Seconds until a timer is tried again after the outbox has refused its event."""
 _ALONE_MAX = 50
 """Most timers that are tried one by one after a batch has failed, so that a relay's lease does not run out meanwhile."""
 _log = logs.get("timers")
 
 
 class TimerFiring:
-    """``ahead_s`` is how far a probe looks ahead. It must be longer than the time between two probes."""
+    """Fires due timers in batches, which adds their events to the outbox. ``ahead_s`` is how far ahead a probe looks for the
+    next due timer, and must be longer than the time between two probes."""
 
     def __init__(self, steps: TimerSteps, ahead_s: float) -> None:
         self._steps = steps
@@ -29,14 +30,14 @@ class TimerFiring:
         self.schedule = FiringSchedule()
 
     def probe(self, run: Run) -> None:
-        """Learns when the next timer is due. A relay's renewal does the same without a statement of its own."""
+        """Queries when the next timer is due. A relay's lease renewal does the same without an extra statement."""
         back_s = self.schedule.back_s(time.monotonic())
         due_in_s = run(self._steps.probe(back_s, self._ahead_s))
         self.schedule.record_probe(time.monotonic(), back_s, due_in_s)
 
     def fire_batch(self, run: Run) -> int:
-        """Returns how many timers have fired. Raises the driver's error for an outage, but not for a refusal: other events
-        must still be published, and ``health`` reports the timers."""
+        """Fires one batch of due timers, and returns how many fired. Raises the driver's error in an outage, but not if the
+        database refuses the statement: other events must still be published, and ``health`` reports the timers."""
         try:
             fired = self._fire_together_or_alone(run)
         except Exception as error:
@@ -80,6 +81,6 @@ class TimerFiring:
 
 
 def _describe(error: Exception) -> str:
-    """Leaves out the database's text, which may quote the row."""
+    """Describes a database error for the log, without the database's own text, which may quote the row."""
     code = sqlstate_of(error)
     return told(error) if code is None else f"{told(error)} (SQLSTATE {code})"

@@ -1,4 +1,4 @@
-"""Tells applications apart by their handlers, since a copied service may share every other name with its original."""
+"""Identifies an application by its handlers, because a copied service may share every other name with its original."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ _LABEL_MAX = 100
 
 
 def application_of(consumer: Consumer) -> str:
-    """Returns the handlers' names and a checksum, such as ``app.py:reserve app.py:release #5d41402a``.
+    """Returns a label that identifies the consumer's application: its handlers' names and a checksum, such as ``app.py:reserve
+    app.py:release #5d41402a``.
 
-    The checksum covers each handler's event type, file name and name, and the names and strings in its code. It must not
-    depend on the directory or on how the module was imported: those may differ for good between workers of one application.
+    The checksum covers each handler's event type, file name and name, and the names and strings in its code. It must not depend
+    on the directory or on how the module was imported, which may differ permanently between workers of one application.
     """
     handlers = {type_: _describe_handler(handler.function) for type_, handler in sorted(consumer.handlers.items())}
     label = " ".join(name for name, _ in handlers.values())
@@ -32,13 +33,14 @@ def _describe_handler(function: Callable[..., Any]) -> tuple[str, list[str]]:
     function = inspect.unwrap(function.func if isinstance(function, partial) else function)
     body = function if inspect.isroutine(function) else type(function).__call__
     code = getattr(body, "__code__", None)
-    if code is None:  # compiled
+    if code is None:  # a compiled function has no code object
         return name_of(function), []
     return f"{PurePath(code.co_filename).name}:{name_of(function)}", sorted(set(_find_names_and_strings(code)) - {body.__doc__})
 
 
 def _find_names_and_strings(code: CodeType) -> Iterator[str]:
-    """Yields names and strings. Bytecode changes with each Python, and the source file may have changed since its import."""
+    """Yields the names and string constants in a code object, recursively. Bytecode is not used because it changes with each
+    Python version, nor the source file, which may have changed since its import."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):

@@ -1,8 +1,8 @@
-"""Reads the start markers of other workers, and tells claims from crash suspects.
+"""Reads the start markers of other workers, and classifies each as a claim or as the marker of crash suspects.
 
-A *claim* is the marker of a run that may still commit. This worker holds its messages back, with their keys, until the marker
-goes. If the other worker dies or freezes instead, or the marker gets too old, its messages are crash suspects. Claims only
-save work: without them the inbox would still admit one run.
+A *claim* is the start marker of a run that may still commit. This worker holds back the marker's messages, and their keys,
+until the marker is gone. If the other worker dies or freezes instead, or the marker gets too old, its messages become crash
+suspects. Claims only avoid duplicate work: without them the inbox would still let only one run commit.
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ __all__ = ["Claims"]
 _READ_EVERY_S = 0.25
 """Seconds between two reads of the markers while a record is held back."""
 _READ_SHARE = 20
-"""Those reads take at most a twentieth of the time."""
+"""Reading the markers takes at most a twentieth of the time."""
 _WATCHED_LEASES = 2
-"""The heartbeat thread needs up to so many leases to find that a worker behind a pooler has died."""
+"""The heartbeat thread needs up to this many lease periods to detect that a worker behind a pooler has died."""
 
 
 class Claims:
-    """Belongs to the thread that does the worker's maintenance."""
+    """Tracks which messages other workers are running, and which are crash suspects, by reading their start markers. Only the
+    maintenance thread uses it."""
 
     def __init__(self, shared: SharedState) -> None:
         self._config = shared.config
@@ -39,7 +40,7 @@ class Claims:
         """The markers whose messages were loaded as suspects."""
         self._next_read_at = -math.inf
         self.has_markers = False
-        """Whether the last read has found any. Without them no record is held back, and none is a suspect."""
+        """Whether the last read found any start markers of other workers. If not, no record is held back or a crash suspect."""
 
     def is_due(self, in_flight: InFlight) -> bool:
         """Returns whether ``read_markers`` has work: after an assignment, and while a record waits for another worker."""
@@ -48,7 +49,8 @@ class Claims:
         )
 
     def read_markers(self) -> Steps[bool]:
-        """Alone. Updates the claims and the suspects. Returns whether it has released the messages of a new assignment."""
+        """Reads the other workers' start markers, and updates the claimed messages and the crash suspects. Returns whether that
+        allowed the messages of a new partition assignment to run. Runs outside a transaction."""
         config = self._config
         began = time.monotonic()
         with self._shared.in_flight_lock as in_flight:
@@ -60,7 +62,8 @@ class Claims:
         self.has_markers = bool(runs)
         claims = self._select_claims(runs)
         suspected = {run.id for run in runs} - {run.id for run in claims}
-        if assignment is not None or not suspected <= self._suspect_markers:  # before their records go on
+        # Load the suspects before their records are released below, or those would run without isolation.
+        if assignment is not None or not suspected <= self._suspect_markers:
             config.suspects.load(run for run in runs if run.id in suspected)
             self._suspect_markers = suspected
         names = {name for run in claims for name in names_of(run) if name[1]}
@@ -75,15 +78,21 @@ class Claims:
         return assignment is not None
 
     def _select_claims(self, runs: Sequence[OpenRun]) -> list[OpenRun]:
-        """A claim ends by this process's clock, which no jump of the database's prolongs. It also ends by the marker's age,
-        which does not begin again for each new reader. But first this process must have watched the worker's heartbeats:
-        perhaps nobody has since it died, and a crash is not charged while it seems to live."""
+        """Returns the start markers that still count as claims, because their run may yet commit.
+
+        A claim expires by this process's monotonic clock, so a jump of the database's clock cannot prolong it. The marker's age
+        is deducted, so the wait does not start over for each worker that reads it. But a claim lasts at least until this
+        process has watched the other worker's heartbeats: nobody may have done so since it died, and a crash is not counted
+        while the worker appears alive.
+        """
         consumer = self._config.consumer
         most_s = self._config.claim_s
         now = time.monotonic()
-        if consumer.at_most_once:  # no run is repeated
+        if consumer.at_most_once:  # no run is ever repeated, so there is nothing to wait for
             return []
-        if not consumer.inbox:  # no run outlasts its partition, so only a suspect's death is waited for
+        # Without an inbox a run cannot commit after losing its partition. So only the markers of crash suspects are waited for,
+        # to see whether their process dies.
+        if not consumer.inbox:
             runs = [run for run in runs if run.alone or run.lapses]
             most_s = 0.0
         least_s = _WATCHED_LEASES * self._shared.host.longest_lease_s

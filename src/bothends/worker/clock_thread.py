@@ -1,6 +1,6 @@
-"""The clock thread watches the timeouts of all consumers of a host, and notes that the process is not frozen.
+"""The clock thread watches the timeouts of all consumers of a host, and records that the process is not frozen.
 
-Other threads may wait for the network. This one pauses only while the whole process does.
+Other threads may block on the network. This thread does not, so it pauses only when the whole process does.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ __all__ = ["ClockThread"]
 
 
 class ClockThread:
-    """Runs while it has checks. Its methods must be called under the host's lock."""
+    """A thread that periodically calls the registered checks, such as those for handler timeouts. It runs as long as any check
+    is registered. Its methods must be called under the host's lock."""
 
     def __init__(self, lock: HostLock) -> None:
         self._lock = lock
@@ -27,7 +28,8 @@ class ClockThread:
         self._woken = threading.Event()
 
     def add(self, check: Callable[[], None], clock: DatabaseClock) -> None:
-        """``check`` must not raise, and must call ``check_by`` again if it needs that."""
+        """Registers a check, and starts the thread if necessary. ``check`` must not raise. If it needs its next call by a
+        certain time, it must call ``check_by`` again."""
         if not self._is_running:
             thread = threading.Thread(target=self._run, args=(clock,), name="bothends-clock", daemon=True, **empty_context())
             thread.start()
@@ -39,7 +41,7 @@ class ClockThread:
         self.check_by(0.0)
 
     def check_by(self, at_s: float) -> None:
-        """Has the checks made at this monotonic time at the latest."""
+        """Makes the thread run its checks no later than the monotonic time ``at_s``."""
         if at_s < self._due_at_s:
             self._due_at_s = at_s
             self._woken.set()

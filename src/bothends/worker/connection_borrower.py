@@ -1,5 +1,5 @@
-"""Borrows connections from the host's ``ConnectionLender`` for the runner of one slot, and tells ``InFlight`` which one it
-has."""
+"""Borrows connections from the host's ``ConnectionLender`` for the runner of one slot, and tells ``InFlightTracker`` which
+connection the slot has."""
 
 from __future__ import annotations
 
@@ -31,11 +31,12 @@ __all__ = ["ConnectionBorrower", "call_on_loop", "connection_kind_of", "first_ne
 _FRESH_S = 0.05
 """Seconds of idleness after which a connection is checked before it is used."""
 _STORE_BACKOFF, _STORE_TRIES = Backoff(0.05, 0.5), 25
-"""For about ten seconds the outcome of a call waits for a database that takes no connection."""
+"""Storing the outcome of a ``ctx.once`` call is retried for about ten seconds while the database refuses connections."""
 
 
 def first_need_of(consumer: Consumer) -> Need | None:
-    """Returns what the first loan of the consumer's work is for, or None if that depends on its messages."""
+    """Returns the purpose of the first connection that a work item of this consumer borrows, or None if that depends on the
+    work item's messages."""
     effects = {handler.effects for handler in consumer.handlers.values()}
     if (consumer.concurrency or 1) == 1 or effects == {True}:
         return Need.BEGIN
@@ -48,12 +49,14 @@ def connection_kind_of(consumer: Consumer) -> Hashable:
 
 
 class ConnectionBorrower:
-    """Implements ``runner_connections.Borrower``. Only the runner uses it, except for ``write_off`` and ``spare_loan``."""
+    """Borrows pooled connections for the runner of one slot; implements ``ConnectionBorrowerProtocol``. Only the runner uses
+    it, except for ``write_off`` and ``spare_loan``."""
 
     def __init__(self, shared: SharedState, permit: SlotPermit) -> None:
         consumer = shared.config.consumer
         self.spare_loan: Loan[PooledConnection] | None = None
-        """The loan with which its work has begun or will end, while the runner does not use it. The host's lock guards it."""
+        """A loan that the slot has but its runner is not using: at the start of a work item, and at its end. Guarded by the
+        host's lock."""
         self._shared = shared
         self._host_lock = shared.host.lock
         self._lender = shared.host.lender
@@ -74,7 +77,7 @@ class ConnectionBorrower:
     def _classify_need(self) -> Need:
         work = self._permit.work
         deliveries = () if work.transaction is None or self._first_need is not None else work.transaction.deliveries
-        if self._first_need is Need.OWN or any(one.handler and not one.effects for one in deliveries):
+        if self._first_need is Need.OWN or any(delivery.handler and not delivery.effects for delivery in deliveries):
             return Need.OWN
         return Need.FINISH if work.begun else Need.BEGIN
 
@@ -103,19 +106,19 @@ class ConnectionBorrower:
         if self._loop is not None:
             return self._wait_async(self._loop)
         began_s = time.monotonic()
-        while self._must_wait((given := threading.Event()).set):
-            given.wait(self._permit.allowed_wait_s(time.monotonic() - began_s))
-            self._permit.allowed_wait_s(0.0)  # a stop may have come with the connection
+        while self._must_wait((granted := threading.Event()).set):
+            granted.wait(self._permit.allowed_wait_s(time.monotonic() - began_s))
+            self._permit.allowed_wait_s(0.0)  # raises if a stop arrived together with the connection
         return None
 
     async def _wait_async(self, loop: asyncio.AbstractEventLoop) -> None:
         began_s = time.monotonic()
-        while self._must_wait(partial(call_on_loop, loop, _resolve, given := loop.create_future())):
-            timer = loop.call_later(self._permit.allowed_wait_s(time.monotonic() - began_s), _resolve, given)
+        while self._must_wait(partial(call_on_loop, loop, _resolve, granted := loop.create_future())):
+            timeout_handle = loop.call_later(self._permit.allowed_wait_s(time.monotonic() - began_s), _resolve, granted)
             try:
-                await given
+                await granted
             finally:
-                timer.cancel()
+                timeout_handle.cancel()
             self._permit.allowed_wait_s(0.0)
 
     def _must_wait(self, wake: Callable[[], object]) -> bool:
@@ -152,26 +155,28 @@ class ConnectionBorrower:
         return self._lender.note_refused(self._loan, error)
 
     def again_in_s(self, failures: int) -> float | None:
-        """Only the outcome of a call is worth waiting for, since it is unknown unless it is stored. All else can run again."""
+        """Returns the seconds to wait before trying to connect again, or None to give up. Only the outcome of a ``ctx.once``
+        call is worth waiting for, because it is unknown unless it is stored. Everything else can simply run again."""
         if not self._permit.work.effects or failures > _STORE_TRIES:
             return None
         self._permit.allowed_wait_s(math.inf)
         return _STORE_BACKOFF.after(failures, self._shared.config.random())
 
     def give_back(self, *, is_last: bool = False) -> None:
-        """The last loan ends when the work is settled, so that the same thread can take the next work with it."""
+        """Returns the borrowed connection. With ``is_last`` the loan is kept as the spare one until the work item is settled,
+        so that the same thread can start the next work item with it."""
         loan, self._loan = self._loan, None
         if loan is not None:
             with self._host_lock:
                 self._permit.work.session = None
-                reuse = not self._permit.work.taken  # if a timeout was first, the connection's session is being ended
+                reuse = not self._permit.work.taken  # after a timeout, the connection's session is being ended
                 if is_last and reuse and self.spare_loan is None:
                     self.spare_loan = loan
                 else:
                     self._lender.end(loan, reuse=reuse)
 
     def end_spare_loan(self) -> None:
-        """Must be called under the host's lock."""
+        """Returns the spare loan to the lender, if there is one. Must be called under the host's lock."""
         if self.spare_loan is not None:
             self._lender.end(self.spare_loan)
             self.spare_loan = None
@@ -183,7 +188,7 @@ class ConnectionBorrower:
         return ending
 
     def write_off(self) -> None:
-        """Is called when the runner's thread is abandoned."""
+        """Removes the borrowed connection from the pool for good. Called when the runner's thread is abandoned."""
         if (loan := self._loan) is not None:
             self._lender.write_off(loan)
 
@@ -193,6 +198,6 @@ def call_on_loop(loop: asyncio.AbstractEventLoop, function: Callable[..., object
         loop.call_soon_threadsafe(function, *arguments)
 
 
-def _resolve(given: asyncio.Future[None]) -> None:
-    if not given.done():
-        given.set_result(None)
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

@@ -1,4 +1,5 @@
-"""Uses ``Lending`` under the host's lock, wakes the borrowers, and closes the connections that nobody has borrowed."""
+"""The connection pool of handlers. Wraps the pure ``Lending`` in the host's lock, wakes waiting borrowers, and closes idle
+connections."""
 
 from __future__ import annotations
 
@@ -21,15 +22,16 @@ from bothends.worker.in_flight_lock import HostLock
 __all__ = ["ConnectionLender", "PooledConnection"]
 
 _FIRST_BUDGET = Budget(1, 1, 1)
-"""The budget until the first connection has told the role's limit: a refusal would come only after the last connection is
-taken."""
+"""The connection budget until the first connection has read the role's limit. Waiting for a refusal instead would take the
+server's last connection first."""
 _CLOSE_S = 2.0
 _log = logs.get("worker")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PooledConnection:
-    """A connection of handlers. ``server`` is as in ``SessionSteps``; ``loop`` is set if it is for coroutines."""
+    """A pooled connection for handlers. ``server`` identifies the database server, as in ``SessionSteps``. ``loop`` is set if
+    the connection is for coroutine handlers."""
 
     opened: LendableConnection
     session: Session | None
@@ -38,12 +40,12 @@ class PooledConnection:
 
 
 class ConnectionLender:
-    """Lends connections to the handlers of all consumers of one host. Any thread may call any method; only ``remove_worker``
-    waits. The last ones must be called under the lock."""
+    """Lends connections to the handlers of all consumers of one host. Any thread may call any method, and only
+    ``remove_worker`` blocks. ``request``, ``is_waiting`` and ``end`` must be called under the host's lock."""
 
     def __init__(self, lock: HostLock) -> None:
         self.first_server: str | None = None
-        """The server of its first connection."""
+        """The identity of the database server that the pool's first connection reached."""
         self._lock = lock
         """Guards all fields below."""
         self._lending = Lending[PooledConnection](_FIRST_BUDGET)
@@ -56,16 +58,18 @@ class ConnectionLender:
     # Workers
 
     def add_worker(self, consumer: Consumer, setting: int | None) -> Sequence[Consumer]:
-        """Notes a worker, and its setting ``connections``. The smallest setting applies. Returns the earlier workers."""
+        """Registers a consumer's worker and its setting ``connections``; the smallest setting applies. Returns the consumers
+        that were registered before."""
         with self._lock:
             self._borrowers.append(consumer)
             self._configured_max = min(filter(None, (setting, self._configured_max)), default=None)
             return self._borrowers[:-1]
 
     def remove_worker(self, consumer: Consumer) -> None:
-        """Closes the idle connections with the last worker, and later those that come back."""
+        """Unregisters a consumer's worker. After the last worker, closes the idle connections, and later each one that is
+        returned."""
         with self._lock:
-            del self._borrowers[[one is consumer for one in self._borrowers].index(True)]
+            del self._borrowers[[other is consumer for other in self._borrowers].index(True)]
             if self._borrowers:
                 return
             self._lending.close_idle()
@@ -76,7 +80,8 @@ class ConnectionLender:
             concurrent.futures.wait(closing, _CLOSE_S)
 
     def blocked_consumers(self) -> Sequence[Consumer]:
-        """Returns the consumers that get no connection while any handler has one."""
+        """Returns the consumers that cannot get a connection while any handler has one: all of them if the pool is limited to
+        one connection, and otherwise none."""
         with self._lock:
             return tuple(self._borrowers) if self._lending.budget.most == 1 else ()
 
@@ -84,7 +89,7 @@ class ConnectionLender:
 
     def sessions(self) -> Sequence[Session]:
         with self._lock:
-            return [one.session for one in self._lending.connections() if one.session is not None]
+            return [pooled.session for pooled in self._lending.connections() if pooled.session is not None]
 
     def tick(self) -> None:
         with self._lock:
@@ -102,20 +107,21 @@ class ConnectionLender:
     # Borrowers
 
     def note_opened(self, loan: Loan[PooledConnection], pooled: PooledConnection, limit: float) -> None:
-        """Notes a new connection, and the ``limit`` of its role. Connections to another server than its own are not lent
-        again: there was a failover."""
+        """Adds a newly opened connection to the pool, and recomputes the budget from its role's connection ``limit``. If it
+        reached another server than earlier connections, there was a failover, and those are not lent again."""
         with self._lock:
             if self._server not in (None, pooled.server):
                 self._lending.close_idle()
             self._server = pooled.server
             self.first_server = self.first_server or pooled.server
-            each = WITH_DJANGO if any(one.service.orm is not None for one in self._borrowers) else 1
+            each = WITH_DJANGO if any(consumer.service.orm is not None for consumer in self._borrowers) else 1
             self._lending.budget = budget(self._configured_max, limit, each)
             self._lending.opened(loan, pooled, time.monotonic())
             self._follow_up()
 
     def note_refused(self, loan: Loan[PooledConnection], error: Exception) -> bool:
-        """Notes that the server has refused a connection. Returns whether the loan waits for another (see ``Lending``)."""
+        """Records that the server has refused a new connection. Returns whether the loan now waits for an existing one (see
+        ``Lending``)."""
         with self._lock:
             was_limited = math.isfinite(self._lending.ceiling)
             waits = self._lending.refused(loan, time.monotonic())
@@ -146,13 +152,15 @@ class ConnectionLender:
         return loan
 
     def is_waiting(self, loan: Loan[PooledConnection], on_grant: Callable[[], object]) -> bool:
-        """Returns whether the loan is still waited for. ``on_grant`` is then called once, under the lock, when that is over."""
+        """Returns whether the loan has not been granted yet. If so, ``on_grant`` is called once, under the lock, when the wait
+        ends."""
         if loan.state is State.WAITING:
             self._on_grant[loan] = on_grant
         return loan.state is State.WAITING
 
     def end(self, loan: Loan[PooledConnection], *, reuse: bool = True) -> None:
-        """Ends a loan. Its connection must be in no use. Closes it unless ``reuse`` is set and it is fit for another loan."""
+        """Ends a loan, whose connection must not be in use. Closes the connection unless ``reuse`` is set and it is fit for
+        another loan."""
         self._on_grant.pop(loan, None)
         pooled = loan.connection
         if pooled is None or (reuse and self._borrowers and loan.state is State.LENT and pooled.server == self._server):
@@ -163,9 +171,11 @@ class ConnectionLender:
         self._follow_up()
 
     def _follow_up(self) -> None:
-        """Closes before it wakes, since a woken borrower may open a connection in the place of a closed one."""
+        """Schedules the closing of discarded connections, and the waking of borrowers whose loans were granted. Closing comes
+        first, because a woken borrower may open a connection in place of a closed one."""
         lending = self._lending
-        while lending.closing:  # in a context of its own, since the caller may be within a handler's run
+        # Close in an empty context, because the caller may be inside a handler's run.
+        while lending.closing:
             self._lock.afterwards.append(partial(Context().run, self._close_connection, lending.closing.pop()))
         for loan in lending.granted:
             if loan in self._on_grant:
@@ -185,7 +195,7 @@ class ConnectionLender:
         elif pooled.loop.is_running():
             future = asyncio.run_coroutine_threadsafe(_close_async(opened), pooled.loop)
             with self._lock:
-                self._pending_closes = {one for one in self._pending_closes if not one.done()} | {future}
+                self._pending_closes = {pending for pending in self._pending_closes if not pending.done()} | {future}
 
 
 async def _close_async(opened: LendableConnection) -> None:

@@ -1,4 +1,4 @@
-"""Notices that a consumer's handlers wait for connections for a long time, and tells ``health``."""
+"""Detects that a consumer's handlers have been waiting for connections for a long time, and reports that to ``health``."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from bothends.worker.shared_state import SharedState
 __all__ = ["ConnectionWaits"]
 
 LONG_S = 10.0
-"""Seconds for which one handler or another must have waited."""
+"""A warning is stored once handlers have been waiting for connections for this many seconds, even if they took turns."""
 _GAP_S = 2.0
 """Seconds without a waiting handler that end a period of waiting."""
 _REPORT_EVERY_S = 60.0
@@ -26,14 +26,16 @@ _log = logs.get("worker")
 
 
 class ConnectionWaits:
-    """Only the maintenance thread uses this."""
+    """Stores a warning for ``health`` when a consumer's handlers keep waiting for database connections. Only the maintenance
+    thread uses it."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
         self._waiting_since_s = self._last_wait_seen_s = self._reported_at_s = -math.inf
 
     def report_if_long(self, waited_s: float) -> Steps[None]:
-        """Must be called about once a second while a handler waits. Sends a statement at most once a minute."""
+        """Stores and logs a warning if handlers have been waiting for connections for ``LONG_S``. Must be called about once a
+        second while a handler waits. Sends a statement at most once a minute."""
         shared = self._shared
         now_s = time.monotonic()
         if now_s - waited_s > self._last_wait_seen_s + _GAP_S:
@@ -41,9 +43,12 @@ class ConnectionWaits:
         self._last_wait_seen_s = now_s
         if now_s - self._waiting_since_s < LONG_S or now_s < self._reported_at_s + _REPORT_EVERY_S:
             return
-        what = f"its handlers wait for a connection, since all {len(shared.host.lender)} of their process are in use"
+        description = f"its handlers wait for a connection, since all {len(shared.host.lender)} of their process are in use"
         yield from warnings.note(
-            shared.config.store.admin, shared.group, Trouble("handlers_wait_for_connections", what, _FIX), 2 * _REPORT_EVERY_S
+            shared.config.store.admin,
+            shared.group,
+            Trouble("handlers_wait_for_connections", description, _FIX),
+            2 * _REPORT_EVERY_S,
         )
         if self._reported_at_s < self._waiting_since_s:
             _log.warning("handlers_wait_for_connections", consumer=shared.group, effect="messages are handled later", do=_FIX)

@@ -1,4 +1,4 @@
-"""Tells the database's time without a query, and notices when the database stops answering."""
+"""Estimates the database's time without a query, and detects when the database stops answering."""
 
 from __future__ import annotations
 
@@ -29,11 +29,13 @@ class PauseDetector:
 
     def has_paused_since(self, since_s: float, now_s: float) -> bool:
         """Returns whether a long pause has ended after ``since_s``, or still lasts."""
-        return now_s - self._last_s >= self._long_s or self._paused_until_s > since_s  # in this order: ``beat`` may run between
+        # Test in this order, because another thread may call ``beat`` between the two reads.
+        return now_s - self._last_s >= self._long_s or self._paused_until_s > since_s
 
 
 class DatabaseClock:
-    """The clock of one host. Any thread may ask it. A silence is long from ``long_s`` seconds on."""
+    """Estimates the database's current time for one host, and detects whether this process or the database has been
+    unresponsive for ``long_s`` seconds or more. Any thread may use it."""
 
     def __init__(self, long_s: float) -> None:
         self.long_s = long_s
@@ -48,7 +50,8 @@ class DatabaseClock:
         self._offset_s = database_s - time.monotonic()
 
     def now_s(self) -> float:
-        """Returns the database's time in Unix seconds, by its last answer; this machine's time until the first answer."""
+        """Returns the database's time in Unix seconds, extrapolated from its last answer. Before the first answer, returns this
+        machine's time."""
         offset_s = self._offset_s
         return time.time() if offset_s is None else time.monotonic() + offset_s
 
@@ -56,7 +59,7 @@ class DatabaseClock:
         return datetime.fromtimestamp(self.now_s(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
     def start(self) -> None:
-        """Begins to watch for silence."""
+        """Starts detecting long pauses of this process and of the database."""
         self._process = PauseDetector(self.long_s, time.monotonic())
         self._answers = PauseDetector(self.long_s, time.monotonic())
 
@@ -69,7 +72,8 @@ class DatabaseClock:
         self._answers.beat(time.monotonic())
 
     def watch_for_silence(self) -> Callable[[], Silence]:
-        """Returns a function that tells which side has stood still for long since this call. Neither has, without ``start``."""
+        """Returns a function that reports which side, this process or the database, has had a long pause since this call. It
+        reports none unless ``start`` was called."""
         since_s = time.monotonic()
 
         def silence() -> Silence:

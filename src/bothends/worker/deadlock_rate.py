@@ -1,4 +1,4 @@
-"""Notices that a consumer's runs often lose deadlocks, and tells ``health``. Those cost no attempt."""
+"""Detects that a consumer's runs often lose deadlocks, and reports that to ``health``. A lost deadlock does not use a retry."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ _log = logs.get("worker")
 
 
 class DeadlockRate:
-    """Handler threads call ``note_deadlock``, and the maintenance thread the other methods. A deque needs no lock."""
+    """Counts a consumer's recent deadlocks, and stores a warning when they are frequent. Handler threads call
+    ``note_deadlock``, and the maintenance thread calls the other methods. The deque needs no lock."""
 
     def __init__(self) -> None:
         self._recent_deadlocks: deque[tuple[float, str | None]] = deque(maxlen=MANY)
@@ -32,14 +33,18 @@ class DeadlockRate:
         self._recent_deadlocks.append((time.monotonic(), task))
 
     def is_frequent(self) -> bool:
-        """Returns whether there were ``MANY`` deadlocks in the last minute, and no report."""
+        """Returns whether there were ``MANY`` deadlocks in the last minute, and none was reported in that time."""
         recent = self._recent_deadlocks
         return len(recent) == MANY and self._reported_at_s <= time.monotonic() - _WITHIN_S < recent[0][0]
 
     def report(self, texts: SqlTexts, consumer: str) -> Steps[None]:
         [(task, _)] = Counter(task for _, task in self._recent_deadlocks.copy()).most_common(1)
-        what = f"its runs have lost {MANY} or more deadlocks in a minute, each of which holds them up for deadlock_timeout"
-        what, fix = (what, _FIX) if task is None else (f"{what}; most often the task {task}", _FIX_FOR_TASKS)
-        yield from warnings.note(texts, consumer, Trouble("deadlocks", what, fix), 2 * _WITHIN_S)
+        description = (
+            f"its runs have lost {MANY} or more deadlocks in a minute, each of which holds them up for deadlock_timeout"
+        )
+        description, fix = (
+            (description, _FIX) if task is None else (f"{description}; most often the task {task}", _FIX_FOR_TASKS)
+        )
+        yield from warnings.note(texts, consumer, Trouble("deadlocks", description, fix), 2 * _WITHIN_S)
         _log.warning("deadlocks", consumer=consumer, task=task, effect="messages are handled later", do=fix)
         self._reported_at_s = time.monotonic()

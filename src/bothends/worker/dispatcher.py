@@ -17,27 +17,32 @@ __all__ = ["RETRIES_S", "Dispatcher"]
 _TURN_S = 0.1
 """Seconds for which one partition's records run while those of other partitions wait."""
 _SHARES_MAX = 16
-"""Most threads for whose batches records are looked at, when one gets its share."""
+"""When a thread's share of the keys is computed, records are examined for at most this many batches."""
 RETRIES_S = 1.0
-"""Seconds for which retries begin while records wait. Keys that fail for ever may always be due."""
+"""Seconds for which retries may go first while new records wait. Without a limit, keys that fail forever and are always due
+would starve the records."""
 
 
 class Dispatcher:
-    """Has one queue for all threads. A record stays at its position in it until it is done, and its key is *locked* while it
-    runs: no other thread gets records of that key. So a key runs in order, and goes to another thread as a whole as soon as
-    none of it runs.
+    """Chooses the next records for a consumer's handler threads, preserving the order within each key.
 
-    A message is *claimed* while a run that began under an earlier assignment may still commit it, in this worker or another.
-    Its record is *held back*: it locks its key as if it ran, but no thread has it.
+    All threads share one queue. A record stays at its position until it is done, and its key is *locked* while it runs: no
+    other thread gets records of that key. So a key runs in order, and can move to another thread as soon as none of its records
+    is running.
 
-    A search for records that are ready *sets aside* those whose key it finds locked, until that key is free. So it takes no
-    longer with a thousand keys that run than with four.
+    A message is *claimed* while a run that began under an earlier partition assignment may still commit it, in this worker or
+    another. Its record is *held back*: it locks its key as if it were running, but no thread has it.
 
-    ``now_s`` must always be the time of the same monotonic clock."""
+    A search for ready records *sets aside* those whose key is locked, until that key is free. So a search takes no longer with
+    a thousand running keys than with four.
+
+    ``now_s`` must always come from the same monotonic clock.
+    """
 
     def __init__(self) -> None:
         self.leases: deque[Lease] = deque()
-        """The keys whose retry is due. They go before the records, unless those have waited too long for a turn."""
+        """The leased keys whose retry is due. They go before new records, unless those have waited for longer than
+        ``RETRIES_S``."""
         self._retries_first_since_s: float | None = None
         """Since when retries have gone before records that could have run."""
         self._queue: OrderedDict[Item, int] = OrderedDict()
@@ -46,7 +51,7 @@ class Dispatcher:
         self._candidates: list[Item] = []
         """The records that are not set aside, by rank."""
         self._set_aside: defaultdict[DispatchKey | Item, list[Item]] = defaultdict(list)
-        """The records that are set aside, by their key. A record without a key is its own."""
+        """The records that are set aside, by their key. A record without a key serves as its own key."""
         self._running: set[Item] = set()
         self._locked_keys: set[DispatchKey | Item] = set()
         self._held_back: dict[Item, Name] = {}
@@ -59,16 +64,16 @@ class Dispatcher:
 
     @property
     def waiting(self) -> int:
-        """The number of records that no thread has."""
+        """The number of queued records that have not been handed to a thread."""
         return len(self._queue) - len(self._running)
 
     @property
     def running(self) -> int:
-        """The number of records that threads have."""
+        """The number of records that have been handed to threads."""
         return len(self._running)
 
     def is_free(self, lease: Lease) -> bool:
-        """Returns whether nothing of the lease's key runs or is held back."""
+        """Returns whether no record of the leased key is running or held back."""
         return _key_of(lease) not in self._locked_keys
 
     def add(self, items: Sequence[Item]) -> None:
@@ -78,7 +83,7 @@ class Dispatcher:
         self._candidates += items
 
     def drop(self, gone: Callable[[Item], bool]) -> None:
-        """Drops these records, except those that a thread has."""
+        """Removes the records for which ``gone`` returns True, except those that a thread is running."""
         self._set_aside.clear()
         for item in [item for item in self._queue if gone(item) and item not in self._running]:
             del self._queue[item]
@@ -87,7 +92,8 @@ class Dispatcher:
         self._candidates = list(self._queue)
 
     def next_lease(self, now_s: float) -> Lease | None:
-        """Takes the first lease of whose key nothing runs, unless it is the records' turn. Call ``lock_keys`` for it."""
+        """Removes and returns the first leased key that is not locked. Returns None if there is none, or if new records have
+        waited too long behind retries. The caller must then call ``lock_keys``."""
         lease = next((lease for lease in self.leases if _key_of(lease) not in self._locked_keys), None)
         if lease is None:
             return None
@@ -101,20 +107,24 @@ class Dispatcher:
         return lease
 
     def next_records(self, most: int, now_s: float, free: int, is_soon_done: Callable[[int], bool]) -> list[Item]:
-        """Returns at most ``most`` records for one of ``free`` threads. Call ``lock_keys`` for them.
+        """Returns at most ``most`` records for one of ``free`` idle threads. The caller must then call ``lock_keys``.
 
-        The thread gets its share of the keys, and leaves the others to the other threads, unless all is ``is_soon_done``."""
+        The thread gets its share of the keys and leaves the rest to the other threads, unless ``is_soon_done`` says that one
+        thread will finish all of them quickly.
+        """
         self._retries_first_since_s = None
         self._rotate_partitions(now_s)
-        found = self._find_ready_records(most * min(free, _SHARES_MAX))
-        if free > 1 and not is_soon_done(len(found)):
-            keys = list(dict.fromkeys(item.key or item for item in found))
+        ready = self._find_ready_records(most * min(free, _SHARES_MAX))
+        if free > 1 and not is_soon_done(len(ready)):
+            # Divide by key, not by record. The thread locks every key that it gets, so other threads could not take the
+            # remaining records of those keys anyway.
+            keys = list(dict.fromkeys(item.key or item for item in ready))
             share = set(keys[: -(-len(keys) // free)])
-            found = [item for item in found if (item.key or item) in share]
-        return found[:most]
+            ready = [item for item in ready if (item.key or item) in share]
+        return ready[:most]
 
     def has_ready(self) -> bool:
-        """Returns whether a record or a lease waits of whose key nothing runs."""
+        """Returns whether any waiting record or leased key could run now, because its key is not locked."""
         return any(_key_of(lease) not in self._locked_keys for lease in self.leases) or bool(self._find_ready_records(1))
 
     def count_ready_keys(self, most: int) -> int:
@@ -122,16 +132,16 @@ class Dispatcher:
         return min(most, len({item.key or item for item in self._find_ready_records(len(self._candidates))})) if most else 0
 
     def peek_next_records(self, most: int) -> list[Item]:
-        """Returns the first records that no thread has."""
+        """Returns the first ``most`` waiting records, without handing them out."""
         return list(islice((item for item in self._queue if item not in self._running), most))
 
     def lock_keys(self, work: Work) -> None:
-        """Locks the keys of this work, so that no other thread gets their records."""
+        """Locks the keys of a work item, so that no other thread gets their records."""
         self._running.update(work.items)
         self._locked_keys.update(_keys_of(work))
 
     def unlock_keys(self, work: Work, done: Sequence[Item] = ()) -> None:
-        """Unlocks the keys of this work. The records that are not ``done`` wait at their old positions."""
+        """Unlocks the keys of a work item, and removes the ``done`` records. Its other records wait at their old positions."""
         self._running.difference_update(work.items)
         self._free_keys(_keys_of(work), done)
         for item in done:
@@ -143,13 +153,17 @@ class Dispatcher:
         return self._held_back.values()
 
     def hold_back(self, items: Sequence[Item], names: Sequence[Name], is_claimed: Callable[[Name], bool]) -> list[int]:
-        """Holds back the claimed ones of these records, which no thread may have. Returns the indexes of those that may run.
-        A claimed record behind one of those waits as usual, until it is the first of its key."""
+        """Holds back those of the records whose message is claimed by an earlier run. No thread may have the records yet.
+        Returns the indexes of the records that may run.
+
+        A claimed record behind a runnable one of the same key waits as usual, until it is the first of its key.
+        """
         runnable: list[int] = []
         may_run: dict[DispatchKey | Item, bool] = {}
         for index, (item, name) in enumerate(zip(items, names, strict=True)):
             key = item.key or item
             if is_claimed(name):
+                # Only the first record of a key is held back. It locks the key, which makes the later ones wait.
                 if key not in may_run:
                     self._held_back[item] = name
                     self._locked_keys.add(key)
@@ -172,33 +186,39 @@ class Dispatcher:
         """Returns the first records whose key is not locked."""
         candidates = self._candidates
         locked = self._locked_keys
-        found: list[Item] = []
+        ready: list[Item] = []
         seen = 0
-        while some := candidates[seen : seen + most - len(found)]:
-            seen += len(some)
+        while chunk := candidates[seen : seen + most - len(ready)]:
+            seen += len(chunk)
             if not locked:
-                return some
-            for item in some:
+                return chunk
+            for item in chunk:
                 key = item.key or item
-                (self._set_aside[key] if key in locked else found).append(item)
-        candidates[:seen] = found
-        return found
+                if key in locked:
+                    self._set_aside[key].append(item)
+                else:
+                    ready.append(item)
+        # Drop the records that were set aside from the candidates, so that the next search does not pass over them again.
+        candidates[:seen] = ready
+        return ready
 
     def _free_keys(self, keys: Sequence[DispatchKey | Item], done: Sequence[Item] = ()) -> None:
         """Unlocks these keys. Their records become candidates again, at their old positions, except those that are ``done``."""
         self._locked_keys.difference_update(keys)
-        back = [item for key in keys for item in self._set_aside.pop(key, ())] if self._set_aside else []
-        if back or done:
+        returning = [item for key in keys for item in self._set_aside.pop(key, ())] if self._set_aside else []
+        if returning or done:
+            # Only the candidates up to the last affected rank change, so only that prefix is rebuilt.
             rank = self._queue.__getitem__
-            end = bisect(self._candidates, max(map(rank, chain(back, done))), key=rank)
+            end = bisect(self._candidates, max(map(rank, chain(returning, done))), key=rank)
             gone = set(done)
             self._candidates[:end] = sorted(
-                [item for item in chain(self._candidates[:end], back) if item not in gone], key=rank
+                [item for item in chain(self._candidates[:end], returning) if item not in gone], key=rank
             )
 
     def _rotate_partitions(self, now_s: float) -> None:
-        """A poll may bring hundreds of records of one partition. So a partition that has had its time goes behind the others.
-        The order within a partition never changes."""
+        """Moves the partition at the front of the queue behind the others once it has run for ``_TURN_S``. A poll may bring
+        hundreds of records of one partition, which would otherwise delay all the others. The order within a partition never
+        changes."""
         if not (ready := self._find_ready_records(1)):
             return
         head = ready[0]

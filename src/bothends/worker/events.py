@@ -1,4 +1,4 @@
-"""Defines the records that a worker gives to its ``observe`` function. Worker threads make them."""
+"""Defines the notifications that a worker's threads pass to its ``observe`` function."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ class Delivered(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """A run failed, or a message cannot be handled at all. If a call with several messages failed, this describes the
-    first one."""
+    """Reports that a run has failed, or that a message cannot be handled at all. If a call with several messages failed, this
+    describes the first one."""
 
     consumer: str
     outcome: str
@@ -46,7 +46,8 @@ def failure_of(delivery: Delivery) -> Failure | None:
 
 
 def failed_of(consumer: str, delivery: Delivery) -> Failed | None:
-    """Describes a message that was parked or is dead. Returns None if it only waits behind another one."""
+    """Builds the notification for a message that was parked or is dead. Returns None if the message only waits behind another
+    one."""
     failure = failure_of(delivery)
     if failure is None or delivery.outcome is None:
         return None

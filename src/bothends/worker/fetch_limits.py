@@ -10,7 +10,7 @@ from bothends.message import Record
 __all__ = ["BYTES_MAX", "FetchedRecords", "size_of"]
 
 BYTES_MAX = 32 * 1024 * 1024
-"""Most bytes of records over all partitions. One more poll may exceed it."""
+"""The maximum total size of fetched records over all partitions. The last poll may exceed it."""
 _POLL_MAX = 500
 _RECORD_BYTES = 64 * 1024
 """Expected size of a record before any was fetched."""
@@ -19,11 +19,13 @@ _WEIGHT = 0.2
 
 
 class FetchedRecords:
-    """Counts records and their bytes. ``records_max`` is for all partitions together, but each may have ``partition_max``."""
+    """Counts the fetched, unfinished records and their bytes per partition, to decide how many more may be fetched.
+    ``records_max`` applies to all partitions together, but each partition may always have ``partition_max``."""
 
     def __init__(self, records_max: int, partition_max: int) -> None:
         self.claimed = 0
-        """How many messages other workers are running. Their records may wait for long, so they leave room for as many more."""
+        """The number of messages that other workers are running. Their records may wait here for a long time, so the limit is
+        raised by that number."""
         self._records_max = records_max
         self._partition_max = partition_max
         self._records: dict[Partition, int] = {}
@@ -59,11 +61,12 @@ class FetchedRecords:
 
     def max_records_to_poll(self) -> int:
         """Returns how many records may be fetched now."""
-        room = BYTES_MAX - sum(self._bytes.values())
-        return max(1, min(_POLL_MAX, int(room / max(1.0, self._mean_record_bytes))))
+        free_bytes = BYTES_MAX - sum(self._bytes.values())
+        return max(1, min(_POLL_MAX, int(free_bytes / max(1.0, self._mean_record_bytes))))
 
     def fill_ratio(self, partition: Partition, partitions: int) -> float:
-        """Returns how full one of ``partitions`` partitions is. It must pause at 1, and may go on at 0.5."""
+        """Returns how full a partition's buffer is, given that ``partitions`` partitions share the limits. The partition must
+        be paused at 1, and may be resumed at 0.5."""
         if partition not in self._records:
             return 0.0
         records = max(self._partition_max, self._records_max // partitions)

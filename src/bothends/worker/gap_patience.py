@@ -1,4 +1,5 @@
-"""Extends ``gap_patience``, so that it does not end while a missing version cannot reach its handler."""
+"""Extends the ``gap_patience`` of waiting messages, so that it does not run out while the missing version cannot reach its
+handler."""
 
 from __future__ import annotations
 
@@ -14,22 +15,26 @@ __all__ = ["GapPatience"]
 _AHEAD = 0.1
 """Share of the patience that is added in advance, so that few writes are needed, and no wait ends between two of them."""
 _AWAY_S = 5.0
-"""Seconds between two calls from which the database counts as having been away, or the process as frozen."""
+"""If this many seconds pass between two calls, the database is assumed to have been unavailable, or the process frozen."""
 
 
 class GapPatience:
-    """Gives waiting messages the time back in which this worker had a backlog or could not use a server. Keys that wait
-    for a limit or an outage are a backlog too: the missing version may be among them, or in the broker behind them.
-    Only the maintenance thread may use this."""
+    """Extends the wait of messages that are parked until a missing earlier version arrives, by the time in which this worker
+    had a backlog or could not use a server.
+
+    Keys that wait for a limit or an outage count as a backlog too: the missing version may be among them, or in the broker
+    behind them. Only the maintenance thread may use this.
+    """
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
         self._checked_at = time.monotonic()
         self._owed_s = 0.0
-        """Below zero while time was added in advance."""
+        """The seconds by which the waits still have to be extended. Negative while time was added in advance."""
 
     def extend_waits(self, *, has_lines: bool) -> Steps[None]:
-        """Must be called in each round, before keys are leased. ``has_lines`` says whether keys are in a wait queue."""
+        """Adds the time lost to a backlog or an outage to the waits for missing versions. Must be called in each maintenance
+        round, before keys are leased. ``has_lines`` says whether any keys are in a wait queue."""
         shared = self._shared
         config = self._shared.config
         now = time.monotonic()

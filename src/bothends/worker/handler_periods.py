@@ -1,5 +1,5 @@
-"""Records the *period* of each handler at a worker's start: the part of a topic for whose events the consumer is answerable,
-since it had that handler. A period is stored as a ``Stretch`` (``stores/answered.py``)."""
+"""Records the coverage *period* of each handler when a worker starts: the part of a topic whose events the consumer must have
+handled, because it had that handler at the time. A period is stored as a ``Stretch`` (``stores/answered.py``)."""
 
 from __future__ import annotations
 
@@ -24,20 +24,24 @@ from bothends.worker.inherited_handlers import InheritedHandlers
 __all__ = ["HandlerPeriods", "former_types"]
 
 _TAIL, _PARTITIONS_MAX = 200, 256
-"""Records before its position that are read of each partition, and the partitions of a topic for which that is done."""
+"""The number of records before the consumer's position that are read from each partition, and the maximum number of partitions
+for which that is done."""
 _log = logs.get("worker")
 
 
 class _Tail(NamedTuple):
-    """The last records that a consumer has read of a topic."""
+    """Describes the last records that a consumer read from a topic before it got a new handler. ``until`` is their latest
+    timestamp."""
 
     until: float
     names: list[tuple[str, str]]
-    """Source and id of those among them that had no handler. They were published too close to ``until`` for a time to tell."""
+    """The source and id of each of these records that had no handler. They were published too close to ``until`` to be
+    identified by their time."""
 
 
 class HandlerPeriods:
-    """``own`` is the consumer's row before this start, and ``there`` are all rows."""
+    """Records, at a worker's start, from when on each handler of a consumer covers the events of each topic. ``own`` is the
+    consumer's row before this start, and ``there`` are the rows of all consumers."""
 
     def __init__(
         self, admin: AdminSteps, consumer: Consumer, prefix: str, own: Recorded | None, there: Sequence[Recorded]
@@ -46,7 +50,7 @@ class HandlerPeriods:
         self._consumer = consumer
         self._own_row = own
         self._functions = {type_: name_of(handler.function) for type_, handler in consumer.handlers.items()}
-        others = [one for one in there if one is not own and one.service == consumer.service.name]
+        others = [row for row in there if row is not own and row.service == consumer.service.name]
         self._inherited_handlers = InheritedHandlers(admin, consumer.service, prefix, others, self._functions)
         self._is_verifiable = cannot_verify(consumer) is None
         self._on_queues = False
@@ -54,22 +58,23 @@ class HandlerPeriods:
         self._retention_starts: dict[str, float | None] = {}
 
     def read_broker_positions(self, broker: Broker, group: str, run: Run) -> None:
-        """Finds the consumer's position wherever it has a new topic or handler. Must be called outside a transaction."""
+        """Reads the consumer's position from the broker, for each topic that is new or has a new handler. Must be called
+        outside a transaction."""
         self._on_queues = not broker.features.positions
         if self._on_queues or not self._is_verifiable or not self._consumer.topics:
             return
         number = 0 if self._own_row is None else self._own_row.id
-        was = run(answered.answered(self._admin, number))
-        had = run(_read_handled_types(self._admin, number))
+        coverage = run(answered.answered(self._admin, number))
+        handled_types = run(_read_handled_types(self._admin, number))
         try:
             for topic in self._consumer.topics:
-                if topic not in was.topics and not self._has_read_topic(topic):
+                if topic not in coverage.topics and not self._has_read_topic(topic):
                     self._retention_starts[topic] = _read_retention_start(broker, topic)
                     continue
                 new = {
                     type_
                     for type_ in self._list_handled_types(topic)
-                    if not self._had_handler_until_now(was, topic, type_, had)
+                    if not self._had_handler_until_now(coverage, topic, type_, handled_types)
                 }
                 if new and (tail := _read_tail(broker, group, topic, new)) is not None:
                     self._tails[topic] = tail
@@ -77,25 +82,28 @@ class HandlerPeriods:
             _log.debug("position_not_read", consumer=group, error=error, effect="new handlers answer from a time instead")
 
     def record_periods(self, number: int) -> Steps[None]:
-        """Inside, under the lock of the registration, and before the handlers of this start are recorded."""
+        """Stores the coverage period of each handler in each topic. Runs in the caller's transaction, under the registration's
+        lock, and before the handlers of this start are recorded."""
         admin = self._admin
-        was = yield from answered.answered(admin, number)
-        had = yield from _read_handled_types(admin, number)
-        for topic in sorted({*was.topics, *self._consumer.topics}):
+        coverage = yield from answered.answered(admin, number)
+        handled_types = yield from _read_handled_types(admin, number)
+        for topic in sorted({*coverage.topics, *self._consumer.topics}):
             functions = self._functions if topic in self._consumer.topics else {}
             reading = Reading({}, oldest=self._retention_starts.get(topic))
-            if topic in was.topics:
-                reading = was.without(topic, was.topics[topic].stretches.keys() - functions.keys())
+            if topic in coverage.topics:
+                reading = coverage.without(topic, coverage.topics[topic].stretches.keys() - functions.keys())
             stretches = dict(reading.stretches)
             for type_ in functions:
-                stretches[type_] = yield from self._compute_period(was, topic, type_, had)
+                stretches[type_] = yield from self._compute_period(coverage, topic, type_, handled_types)
             reading = reading._replace(stretches=stretches, provable=self._is_verifiable)
-            if reading != was.topics.get(topic):
+            if reading != coverage.topics.get(topic):
                 yield from answered.note_reading(admin, number, topic, reading)
             if topic in self._tails:
                 yield from answered.note_dropped(admin, number, self._tails[topic].names)
-            waited_for_position = topic in was.topics and not self._on_queues
-            if not waited_for_position and not all(self._had_handler_until_now(was, topic, type_, had) for type_ in functions):
+            waited_for_position = topic in coverage.topics and not self._on_queues
+            if not waited_for_position and not all(
+                self._had_handler_until_now(coverage, topic, type_, handled_types) for type_ in functions
+            ):
                 yield from received_manifests.verify_from_now(admin, number, topic)
 
     def _has_read_topic(self, topic: str) -> bool:
@@ -104,22 +112,22 @@ class HandlerPeriods:
     def _list_handled_types(self, topic: str) -> list[str]:
         consumer = self._consumer
         has_all = consumer.declared_topics is not None or topic == consumer.own_topic
-        return [one for one, by in consumer.handlers.items() if has_all or by.event.topic == topic]
+        return [type_ for type_, handler in consumer.handlers.items() if has_all or handler.event.topic == topic]
 
-    def _had_handler_until_now(self, was: Answered, topic: str, type_: str, had: Container[str]) -> bool:
+    def _had_handler_until_now(self, coverage: Answered, topic: str, type_: str, handled_types: Container[str]) -> bool:
         """Returns whether the consumer has had a handler for the type up to this start."""
-        if topic not in was.topics:  # releases up to 0.2.0 stored no such record
-            return self._has_read_topic(topic) and type_ in had
-        return (stretch := was.stretch(topic, type_)) is not None and stretch.ended is None
+        if topic not in coverage.topics:  # releases up to 0.2.0 stored no such record
+            return self._has_read_topic(topic) and type_ in handled_types
+        return (stretch := coverage.stretch(topic, type_)) is not None and stretch.ended is None
 
-    def _compute_period(self, was: Answered, topic: str, type_: str, had: Container[str]) -> Steps[Stretch]:
+    def _compute_period(self, coverage: Answered, topic: str, type_: str, handled_types: Container[str]) -> Steps[Stretch]:
         function = self._functions[type_]
-        now_s = was.now_s
-        ignored = was.ignored.get(type_, NEVER)
-        stretch = was.stretch(topic, type_)
-        goes_on = self._had_handler_until_now(was, topic, type_, had)
+        now_s = coverage.now_s
+        ignored = coverage.ignored.get(type_, NEVER)
+        stretch = coverage.stretch(topic, type_)
+        goes_on = self._had_handler_until_now(coverage, topic, type_, handled_types)
         if goes_on and stretch is None:
-            after = max(ignored, was.start(topic).at if self._on_queues else NEVER)
+            after = max(ignored, coverage.start(topic).at if self._on_queues else NEVER)
             return Stretch(
                 function,
                 now_s,
@@ -133,11 +141,12 @@ class HandlerPeriods:
                 stretch.taken_over, (yield from self._inherited_handlers.handled_elsewhere_until(type_, now_s, is_new=True))
             )
             stretch = stretch._replace(function=function, taken_over=taken_over)
-        has_turned_inbox_on = self._is_verifiable and topic in was.topics and not was.topics[topic].provable
+        has_turned_inbox_on = self._is_verifiable and topic in coverage.topics and not coverage.topics[topic].provable
         return stretch._replace(after=now_s) if has_turned_inbox_on else stretch
 
     def _begin_period(self, topic: str, now_s: float, ignored: float, former: Stretch | None) -> Stretch:
-        """Returns a period without a function. It does not reach back into the time before a ``former`` one began."""
+        """Returns a new coverage period, whose function name is still empty. It does not reach back before the beginning of a
+        ``former`` period."""
         stretch = (former or Stretch("", now_s))._replace(function="", noted=now_s, ended=None)
         if self._on_queues:
             return stretch._replace(after=now_s)
@@ -152,16 +161,18 @@ def _read_handled_types(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
 
 
 def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[dict[str, float]]:
-    """Returns the types for which only another release of the consumer has had a handler, each with the time when it left."""
+    """Returns the event types that only another release of the consumer had a handler for, each with the time at which that
+    handler was removed."""
     record = yield from answered.answered(admin, number)
-    found = dict.fromkeys((yield from functions_of(admin, number)).keys() - consumer.handlers.keys(), NEVER)
+    removed_at = dict.fromkeys((yield from functions_of(admin, number)).keys() - consumer.handlers.keys(), NEVER)
     for topic in consumer.topics:
-        found |= record.ended(topic)
-    return found
+        removed_at |= record.ended(topic)
+    return removed_at
 
 
 def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Tail | None:
-    """Returns None if the broker has none of the records that the group has read."""
+    """Reads the last records that the group has consumed from a topic, and notes those of the given types. Returns None if the
+    broker no longer has any record that the group has read."""
     until = NEVER
     names = list[tuple[str, str]]()
     lags = broker.lag(group, [topic])
@@ -174,13 +185,14 @@ def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -
 
 
 def _read_retention_start(broker: Broker, topic: str) -> float | None:
-    """Returns the time after which the log has removed no record, or None if a partition has none left to tell it."""
+    """Returns the time from which the broker's retention has removed no record of the topic. Returns None if that is unknown,
+    for example because a trimmed partition is empty."""
     lows = broker.starts([topic], StartAt()) if broker.topic_ids([topic]) else {}
     trimmed = [(number, low) for (_, number), low in lows.items() if low]
     firsts = [broker.read(topic, partition=number, offset=low, max_records=1) for number, low in trimmed[:_PARTITIONS_MAX]]
-    if len(firsts) < len(trimmed) or not all(found and found[0].timestamp_ms > 0 for found in firsts):
+    if len(firsts) < len(trimmed) or not all(records and records[0].timestamp_ms > 0 for records in firsts):
         return None
-    return max((found[0].timestamp_ms / 1000 for found in firsts), default=NEVER)
+    return max((records[0].timestamp_ms / 1000 for records in firsts), default=NEVER)
 
 
 def _decode_source_and_id(record: Record, types: Collection[str]) -> tuple[str, str] | None:

@@ -1,7 +1,8 @@
-"""The heartbeat: renews the sessions and leases of a process's workers. Its thread does little else: it notes long calls.
+"""The heartbeat thread renews the sessions and leases of a process's workers. Apart from that it does little more than record
+long-running calls.
 
-None of its statements waits for a locked row. While one waits all the same, for a locked table or on a connection that has
-fallen silent, the same thread renews the sessions and leases on another connection.
+None of its statements waits for a locked row. If one blocks all the same, on a locked table or a connection that has stopped
+answering, the same thread renews the sessions and leases on a second connection.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ _log = logs.get("worker")
 
 
 class Heartbeat:
-    """The heartbeat thread. It renews sessions and leases for ``workers`` until ``ended`` is set. Fields are the heartbeat
-    thread's own, unless they say otherwise."""
+    """The thread that renews the database sessions and leases of ``workers`` until ``ended`` is set. Only this thread uses the
+    attributes, unless they say otherwise."""
 
     def __init__(self, host: HostState, workers: Callable[[], Sequence[SharedState]], ended: threading.Event) -> None:
         self._host = host
@@ -61,7 +62,7 @@ class Heartbeat:
             while not self._ended.is_set():
                 try:
                     self._tick_lender()
-                    # First: on SQLite a renewal may have to wait.
+                    # Do this first, because on SQLite a renewal may have to wait for a lock.
                     self._long_calls.store_changes(self._workers(), self._connection)
                     if time.monotonic() >= self._beat_at_s:
                         for steps in self._renew_sessions(self._connection):
@@ -72,7 +73,8 @@ class Heartbeat:
                     self.error = error
                     self._beat_at_s = time.monotonic() + min(_OUTAGE_S, self._every_s / 2)
                 self._ended.wait(max(0.0, min(self._beat_at_s, self._tick_at_s) - time.monotonic()))
-            if not self._store.dialect.has_server:  # its note is a file, which does not go with the start marker
+            # Without a server, long calls are noted in a file, which is not deleted with the start marker.
+            if not self._store.dialect.has_server:
                 self._long_calls.store_changes((), self._connection)
 
     def _tick_lender(self) -> None:
@@ -85,7 +87,8 @@ class Heartbeat:
         self._beat_at_s = time.monotonic() + self._every_s
         host = self._host
         sessions = [*host.connections.sessions(), *host.lender.sessions()]
-        # Services may differ in ``lease_s``, and others believe no lease that is longer than the service's.
+        # Group by ``lease_s``. Services may differ in it, and other workers do not trust a lease that is longer than the
+        # service's.
         keys: dict[float, dict[int, list[Lease]]] = defaultdict(lambda: defaultdict(list))
         calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
         for worker in self._workers():
@@ -110,12 +113,13 @@ class Heartbeat:
         return [
             *(hosts.renew_calls(effects, worker=name, lease_s=lease_s) for (name, lease_s), effects in calls.items()),
             *(hosts.renew_keys(leases, lease_s=lease_s) for lease_s, leases in keys.items()),
-            *(self._store.inbox.withhold(one.consumer, one.key, one.worker, lease_s=one.lease_s) for one in withheld),
+            *(self._store.inbox.withhold(held.consumer, held.key, held.worker, lease_s=held.lease_s) for held in withheld),
         ]
 
     def _renew_leases_on_spare_connection(self, renewals: list[Steps[None]]) -> None:
-        """Gives way to a lock: the first connection may be waiting for the same one, and the next heartbeat must not. Each
-        renewal has its own transaction, so that a locked table costs only the leases in it."""
+        """Executes the lease renewals on the second connection, and skips any that runs into a lock: the first connection may
+        be waiting for the same lock, and the next heartbeat must not be delayed. Each renewal has its own transaction, so a
+        locked table affects only the leases in it."""
         for steps in renewals if self._store.dialect.has_server else ():
             try:
                 self._spare_connection.begin()

@@ -1,4 +1,4 @@
-"""Defines where a feature joins a worker's start."""
+"""Defines the hooks through which a feature extends a worker's start."""
 
 from __future__ import annotations
 
@@ -18,24 +18,25 @@ __all__ = ["Inherited", "MakeUpgrade", "Upgrade"]
 
 @dataclass(frozen=True)
 class Inherited:
-    """How an earlier release has read and named a consumer's messages. Their stored ids must stay the same."""
+    """Describes how an earlier release read and named a consumer's messages, so that their stored ids stay the same."""
 
     consumer: Consumer
-    """The declared consumer, with the format by which it reads."""
+    """The declared consumer, with the message format that it reads with."""
     id_name: Callable[[str], str]
     """Returns, for a group, the name from which ids of emitted events and keys of ``ctx.once`` are derived."""
     adapt_record: Callable[[Record], Record]
 
 
 class Upgrade(Protocol):
-    """Takes over what an earlier release has left of one consumer, before its worker reads anything."""
+    """Migrates what an earlier release has left behind for one consumer, before its worker reads anything."""
 
     def steps(self) -> Iterator[None]:
-        """Does what is left to do, and yields wherever the worker may stop."""
+        """Does the remaining migration work, and yields at each point where the worker may stop."""
 
     def inherited(self) -> Inherited | None:
-        """Is called after the last step. Returns None for a consumer that is like any other."""
+        """Returns the settings that the consumer inherits from the earlier release, or None if there are none. Called after the
+        last step."""
 
 
 MakeUpgrade = Callable[[Consumer, str, Recorded, Store, Connection, Broker], Upgrade]
-"""Gets a consumer that has run before, its full name, and its row."""
+"""Creates the upgrade for a consumer that has run before, from the consumer, its full name and its row."""

@@ -15,11 +15,13 @@ from bothends.worker.reader import Reader
 __all__ = ["Host"]
 
 _LEAVE_S, _LEAVE_EACH_S = 1.0, 0.05
-"""Seconds for which a worker waits for its last report, and more for each other worker, since they take turns."""
+"""Seconds that a stopping worker waits for its last report to be written, and the extra seconds for each other worker, because
+they take turns."""
 
 
 class Host(HostState):
-    """One for each process and store. Its threads run while a worker does. Any thread may use it."""
+    """The threads and connections that all workers of one process share if they use the same store. The threads run as long as
+    any worker does. Any thread may use it."""
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
@@ -37,8 +39,9 @@ class Host(HostState):
         self.woken.set()
 
     def remove_worker(self, member: Maintenance, timeout_s: float | None = None) -> bool:
-        """Has the worker's last report written, and ends the threads with the last worker. Must be called after its handler
-        threads have ended, since their leases are renewed until then. Returns whether all of that is done in time."""
+        """Removes a worker from the host: has its last report written, and ends the shared threads if it was the last worker.
+        Returns whether that finished in time. Must be called after the worker's handler threads have ended, because their
+        leases are renewed until then."""
         maintenance_thread = self._maintenance_thread
         assert maintenance_thread is not None
         until_s = time.monotonic() + (timeout_s or _LEAVE_S + _LEAVE_EACH_S * (len(maintenance_thread.members) - 1))

@@ -1,5 +1,5 @@
-"""Contains what the workers of one process share, as far as they use the same store: the handlers' threads and
-connections, the connections of all that is no handler, and the clocks."""
+"""Defines what the workers of one process share if they use the same store: the handlers' threads and connections, the
+connections for background work, and the clocks."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ class WithheldKey(NamedTuple):
 
 
 class HostState:
-    """A ``Host`` without its threads. Any thread may use it."""
+    """The lock, connection pools, thread pool and clocks that the workers of one process share. ``WorkerHost`` adds the
+    background threads. Any thread may use it."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -39,26 +40,30 @@ class HostState:
         self.clock_thread = ClockThread(self.lock)
         self.connections = HostConnections(store)
         self.withheld_keys: dict[object, WithheldKey] = {}
-        """By thread. The heartbeat leases them, also after their workers have ended. The lock guards this."""
+        """The keys that stuck threads hold, by thread. The heartbeat keeps them leased, even after their workers have ended.
+        Guarded by the lock."""
         self.woken = threading.Event()
-        """The maintenance thread waits for it."""
+        """Set to wake the maintenance thread."""
         self.shortest_lease_s, self.longest_lease_s = float("inf"), 0.0
-        """The leases of its workers. The shortest sets the interval of heartbeats, and sessions last for the longest."""
+        """The shortest and longest lease of the host's workers. The shortest sets the heartbeat interval, and sessions last for
+        the longest."""
         self.clock = DatabaseClock(self.shortest_lease_s)
 
     def register_lease(self, lease_s: float) -> None:
-        """Notes the lease of a worker that will run. Must be called for all before the first one does."""
+        """Records the lease duration of a worker that will run on this host. Must be called for all workers before the first
+        one runs."""
         self.longest_lease_s = max(self.longest_lease_s, lease_s)
         if lease_s < self.shortest_lease_s:
             self.shortest_lease_s = lease_s
             self.clock = DatabaseClock(lease_s / 2)
 
     def connect(self, *, name: str = "bothends") -> Connection:
-        """Stands for ``Store.connect``. On a server the connection is shared, so nothing may be stored in its session."""
+        """A replacement for ``Store.connect``. With a database server the connection is shared, so no state may be kept in its
+        session."""
         return self.connections.borrower(Rank.PATIENT) if self.store.dialect.has_server else self.store.connect(name=name)
 
     def connect_briefly(self, *, name: str = "bothends") -> Connection:
-        """Does the same for a few quick statements, which then do not wait behind a slow user of ``connect``."""
+        """Like ``connect``, but for a few quick statements, which then do not wait behind a slow user of ``connect``."""
         if not self.store.dialect.has_server:
             return self.store.connect(name=name)
         return self.connections.borrower(Rank.PROMPT, needs_name=False)

@@ -1,17 +1,17 @@
-"""Decides which thread has which message, and whether it may commit it. This is a pure state machine: it has no lock, reads
-no clock and never waits. ``in_flight_lock.py`` puts the lock around it.
+"""Decides which thread handles which message, and whether it may commit. This is a pure state machine: it has no lock, reads no
+clock and never waits. ``in_flight_lock.py`` puts the lock around it.
+
+**Two fences.** A run may *begin* only while its partitions are assigned to this worker. Once it has begun, it may *commit*
+without them: the partition's next owner reads that message before later ones of its key, and the inbox lets only one run
+commit. The next owner holds the message back, but only to avoid duplicate work (``dispatcher.py``).
+
+**A work item is moved, never copied.** It can be taken from its thread between ``enter`` and ``leave``, and at no other time.
+Whichever of ``leave`` and ``time_out`` gets the lock first wins. If that is ``leave``, the run counts, even if its deadline has
+passed. If it is ``time_out``, the whole work item goes to a new thread, and the old thread can commit nothing.
 
     reader or poll thread   assign ─▶ take_in ─┐      clock thread   time_out ─▶ a new thread            ┌─▶ acknowledge
                                                ▼                        ▲                                │
     handler thread                 hand_out ─▶ name_records ─▶ begin ─▶ enter ─▶ leave ─▶ may_commit ─▶ settle
-
-**Two fences.** A run may *begin* only while its partitions are this worker's. Once it has begun, it may *commit* without them:
-whoever reads a partition next meets that message before later ones of its key, and the inbox admits one run. That reader
-waits with the message, but only so that no work is done twice (``dispatcher.py``).
-
-**Work is moved, never copied.** Between ``enter`` and ``leave`` the work can be taken from its thread, and at no other time.
-Exactly one of ``leave`` and ``time_out`` wins, whichever gets the lock first. If it is ``leave``, the run counts, even if
-its deadline has passed. If it is ``time_out``, the whole work goes to a new thread, and the old one can commit nothing.
 """
 
 from __future__ import annotations
@@ -43,14 +43,15 @@ from bothends.worker.work import DispatchKey, Item, Stall, TimedOut, Work
 __all__ = ["InFlight", "Phase"]
 
 _LEASES_MAX = 64
-"""Most leased keys, unless there are more slots."""
+"""The maximum number of leased keys, unless there are more slots than that."""
 _AHEAD_SLOTS = 32
-"""Most slots for which whole batches are fetched ahead."""
+"""Full batches are fetched ahead for at most this many slots."""
 _OVERDUE = 2
-"""Work is overdue after this many times its expected time. A retry is at once: it is unknown how much is parked behind it."""
+"""A work item is overdue after this many times its expected duration. A retry is overdue at once, because it is unknown how
+many messages are parked behind it."""
 _SLOW_CHECK_S, _SLOW_CHECK_IN_BACKLOG_S, _BACKLOG_S = 0.01, 0.05, 0.25
-"""Seconds between two checks for slow slots. They are rarer while handlers have so much to compute, since each check takes the
-interpreter from them."""
+"""Seconds between two checks for slow slots. Checks are less frequent while CPU-bound handlers have a backlog of more than
+``_BACKLOG_S``, because each check takes the interpreter from them."""
 _TOPIC_AND_PARTITION = attrgetter("origin.topic", "origin.partition")
 _NAMELESS: Name = ("", "")
 _FAILED_OVER = "the database has failed over or was restarted"
@@ -62,23 +63,25 @@ worker is stopping."""
 
 
 class Phase(enum.IntEnum):
-    """A worker goes through these in order."""
+    """The lifecycle phases of a worker, in the order in which it goes through them."""
 
     RUNNING = 0
     STOPPING = 1
     """No new work is handed out."""
     HALTED = 2
-    """The time to stop is over. No user code may begin, and nothing may be committed."""
+    """The stop timeout has expired. No user code may begin, and nothing may be committed."""
 
 
 class InFlight:
-    """A *slot* has one work at a time.
+    """Tracks a consumer's records from the poll to their acknowledgement, and hands them to *slots*. A slot handles one work
+    item at a time.
 
-    With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other member gets them
-    then, so they stay with this worker even if their partition is taken away. With ``positions_in_database`` the positions are
-    in the handlers' database, and go back with it. With ``soon_s`` the records come from queues, and only those are fetched
-    that will run in about that time. With ``bands`` these are all topics, and the records of an earlier one go first. Times are
-    seconds of one monotonic clock."""
+    With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other group member gets them
+    then, so they stay with this worker even if their partition is revoked. With ``positions_in_database`` the consumer's
+    positions are stored in the handlers' database, and a failover rolls them back with it. With ``soon_s`` the records come
+    from queues, and only as many are fetched as will run in about that time. With ``bands`` these are the consumer's topics in
+    order of priority. Times are seconds of one monotonic clock.
+    """
 
     def __init__(
         self,
@@ -93,9 +96,10 @@ class InFlight:
     ) -> None:
         self.phase = Phase.RUNNING
         self.has_news = False
-        """Whether work may be ready, the phase has changed, or ``needs_poll`` is set. ``Slots`` resets both."""
+        """Whether work may be ready, the phase has changed, or ``needs_poll`` is set. ``HandlerSlotScheduler`` resets both
+        flags."""
         self.needs_poll = False
-        """Whether partitions must be paused or resumed, or a queue has room again."""
+        """Whether partitions must be paused or resumed, or more messages may be taken from a queue."""
         self.must_rejoin = False
         """Whether the worker must join its group anew, and read from the stored positions."""
         self.leaves_work_to_others = False
@@ -112,14 +116,15 @@ class InFlight:
         self._has_backlog = False
         """Whether records waited at the last ``has_lasting_backlog``, and no new ones have found the queue empty since."""
         records_max = 4 * max(batch_max * min(threads, _AHEAD_SLOTS), threads)
-        # A thread that finds no urgent record takes another. So each partition must be able to occupy all threads.
+        # With priorities, a thread that finds no urgent record takes a less urgent one. So each partition must be allowed
+        # enough records to occupy all threads.
         self._fetched = FetchedRecords(records_max, records_max if bands else 2 * batch_max)
         self._vacant_slots = list(range(threads))
         """A heap of the slots without work."""
         self._working_slots: dict[int, Work] = {}
         self._quick_slots: dict[int, Work] = {}
-        """The working slots that are not *slow*. A slow one's work has not got on, or has been overdue, for ``SOON_S``. Another
-        thread may then work in its stead."""
+        """The working slots that are not *slow*. A slot is slow once its work item has made no progress, or has been overdue,
+        for ``SOON_S``. Another thread may then start beside it."""
         self._coroutines = coroutines
         self._assignment = 0
         """The number of the newest assignment."""
@@ -149,7 +154,7 @@ class InFlight:
     # The reader or poll thread
 
     def assign(self, partitions: Iterable[Partition]) -> None:
-        """Notes that these partitions are assigned to this worker. Their records wait until ``mark_checked`` names this
+        """Records that these partitions are assigned to this worker. No record runs until ``mark_checked`` is called for this
         assignment."""
         partitions = list(partitions)
         self._assignment += 1
@@ -157,11 +162,13 @@ class InFlight:
         for partition in partitions:
             self._owned[partition] = self._assignment
             self._paused.discard(partition)
+        # A partition may be assigned again without having been revoked. Its records from the earlier assignment are stale then,
+        # and must be neither started nor acknowledged.
         if partitions:
             self._release_revoked_partitions()
 
     def revoke(self, partitions: Iterable[Partition] | None = None) -> None:
-        """Notes that these partitions (None: all) belong to another member. Their messages in flight are never
+        """Records that these partitions (None: all) now belong to another group member. Their messages in flight are never
         acknowledged."""
         partitions = list(self._owned if partitions is None else partitions)
         self._fetched.forget(partitions)
@@ -171,20 +178,21 @@ class InFlight:
         self._release_revoked_partitions()
 
     def note_topics_recreated(self, topics: Container[str]) -> None:
-        """Notes that these topics were deleted and made anew. No reader will meet their old messages again."""
+        """Records that these topics were deleted and recreated. Work items that have lost a partition of such a topic may no
+        longer commit, because no worker will read their messages again to keep the order."""
         for work in self.unsettled_work():
             if not self._owns_partitions(work) and any(partition.topic in topics for partition, _ in work.assignments):
                 work.void = "its topic was deleted and made anew"
 
     def needs_partitions(self) -> bool:
-        """Returns whether work would be thrown away if this worker left its group now."""
+        """Returns whether a running work item would be unable to commit if this worker left its group now."""
         works = [work for work in self.unsettled_work() if work.items and self._owns_partitions(work)]
         return not self._acknowledged_first and any(not work.names for work in works)
 
     def take_rejoin_request(self) -> bool:
         """Returns ``must_rejoin``, and resets it."""
-        must, self.must_rejoin = self.must_rejoin, False
-        return must
+        requested, self.must_rejoin = self.must_rejoin, False
+        return requested
 
     def drop_waiting_records(self, partitions: set[Partition] | None = None) -> None:
         """Drops records of these partitions (None: of all) that no thread has begun."""
@@ -197,7 +205,7 @@ class InFlight:
         return any(partitions is None or item.partition in partitions for item in self._dispatcher)
 
     def pause(self, why: Pause, on: bool) -> None:
-        """Stops taking in new records for this reason, or ends that reason."""
+        """Sets or clears one reason for not fetching new records."""
         if on != (why in self._pauses):
             self._pauses ^= {why}
             self.has_news = self.needs_poll = True
@@ -209,14 +217,15 @@ class InFlight:
             self.has_news = self.needs_poll = True
 
     def set_stuck(self, why: Stall | None) -> None:
-        """Stops handing out work, because too many abandoned threads are stuck. None ends that."""
+        """Stops handing out work because too many abandoned threads are stuck. ``None`` resumes it."""
         self._stuck_reason = why
         self.has_news = self.needs_poll = True
         if why:
             self.drop_waiting_keys()
 
     def drop_waiting_keys(self) -> None:
-        """Lets the leases expire that no thread has begun, so that other workers can retry their keys."""
+        """Stops renewing the leases of keys that no thread has started on, so that they expire and other workers can retry
+        those keys."""
         while self._dispatcher.leases:
             self._end_lease(self._dispatcher.leases.pop())
 
@@ -233,6 +242,7 @@ class InFlight:
             if partition not in paused:
                 if fill >= 1 or closed:
                     pause.append(partition)
+            # Resume only at half of the limit, so that a partition is not paused and resumed with every record.
             elif not closed and fill <= 0.5:
                 resume.append(partition)
         if pause or resume:
@@ -249,7 +259,7 @@ class InFlight:
         return not self._paused.isdisjoint(self._fetched)
 
     def count_records_to_fetch(self, now_s: float, *, for_one_thread: bool = False) -> int:
-        """Returns how many records the next poll may fetch. Only on queues can that be none."""
+        """Returns how many records the next poll may fetch. The result can be zero only for queues."""
         most = self._fetched.max_records_to_poll()
         if self.prefetch is None:
             return most
@@ -258,43 +268,52 @@ class InFlight:
         ahead = self.prefetch.count_messages_to_prefetch(now_s)
         waiting = self._dispatcher.waiting
         idle = len(self._vacant_slots)
-        if self._dispatcher.leases:  # threads go from retry to retry, and give a turn only to records that wait here
+        # While retries are waiting, threads go from one retry to the next, and let a record run only if it is already here.
+        # Count those threads as idle, or nothing would be fetched.
+        if self._dispatcher.leases:
             idle += sum(work.lease is not None for work in self.unsettled_work())
         if for_one_thread:
             most = min(most, max(1, ahead // self.slot_count))
-        wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0  # fewer and fuller requests, which are billed
+        # Refill only when half of the prefetched records are used up. That makes fewer and fuller requests, and requests are
+        # billed.
+        wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0
         return min(most, wanted if wanted >= idle else idle - self._dispatcher.count_ready_keys(idle))
 
     def count_records_to_fetch_by_band(self, now_s: float, *, for_one_thread: bool = False) -> dict[str, int]:
-        """Divides the records to fetch among the queues of bands; is empty for other topics. Lower bands take no room from
-        higher ones. One record of each is taken ahead: a queue answers too late for a thread that has just become free."""
+        """Returns how many records to fetch from the queue of each priority; empty if the consumer has no such queues. Lower
+        priorities take no capacity from higher ones. One record of each is always prefetched, because a queue answers too late
+        for a thread that has just become free."""
         if self._bands is None or self.prefetch is None:
             return {}
         ahead = self.prefetch.count_messages_to_prefetch(now_s)
         idle = len(self._vacant_slots)
         waiting = 0
-        rooms = {}
+        limits = {}
         most = max(1, ahead // self.slot_count) if for_one_thread else idle + ahead
-        for band, (topic, own) in enumerate(zip(self._bands.topics, self._bands.waiting_by_band(), strict=True)):
-            waiting += own
+        for band, (topic, waiting_in_band) in enumerate(zip(self._bands.topics, self._bands.waiting_by_band(), strict=True)):
+            waiting += waiting_in_band
             wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0
-            rooms[topic] = max(min(most, max(wanted, idle - self._bands.count_ready_keys(idle, band + 1))), 0 if own else 1)
-        return rooms
+            limits[topic] = max(
+                min(most, max(wanted, idle - self._bands.count_ready_keys(idle, band + 1))), 0 if waiting_in_band else 1
+            )
+        return limits
 
     def find_oldest_band_record(self) -> Record | None:
-        """A band that falls behind is seldom taken from, but one of its records is always here. None without bands."""
+        """Returns the oldest of the first records of each priority, or None if there is none or the consumer has no priorities.
+        A priority that falls behind is seldom fetched from, but one of its records is always here."""
         heads = () if self._bands is None else (item.record for item in self._bands.first_record_of_each_band())
-        return min((one for one in heads if one.timestamp_ms > 0), key=attrgetter("timestamp_ms"), default=None)
+        return min((record for record in heads if record.timestamp_ms > 0), key=attrgetter("timestamp_ms"), default=None)
 
     def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
-        """Queues records. Those that have the same of ``keys`` run in order. Drops records of partitions that belong to other
-        members."""
+        """Queues fetched records. Records with the same entry in ``keys`` run in order. Drops records of partitions that belong
+        to other group members."""
         items: list[Item] = []
         keys = iter(keys)
-        for (topic, number), run in groupby(records, _TOPIC_AND_PARTITION):
+        for (topic, number), partition_records in groupby(records, _TOPIC_AND_PARTITION):
             partition = Partition(topic, number)
             assignment = self._owned.get(partition, -1)
-            taken = [Item(one, partition, assignment, next(keys), size_of(one)) for one in run]
+            # Build the items even if the partition is not assigned, so that ``keys`` stays aligned with the records.
+            taken = [Item(record, partition, assignment, next(keys), size_of(record)) for record in partition_records]
             if assignment >= 0:
                 self._fetched.add(partition, *map(_SIZE, taken))
                 items += taken
@@ -316,26 +335,34 @@ class InFlight:
     # The clock thread
 
     def time_out(self, now_s: float, left_s: Callable[[Work], float] = lambda _: 0.0) -> list[TimedOut]:
-        """Takes the work from each thread whose user code has run past its deadline. The caller must start a new thread
-        for each. Also notes which threads are slow, so it is due at ``slow_check_at_s`` too. ``left_s`` returns the
-        seconds that a work has after its deadline."""
-        found = []
-        # Coroutines time themselves.
+        """Takes the work item away from each thread whose user code has run past its deadline, and returns these items. The
+        caller must start a new thread for each.
+
+        Also marks slow slots, so it must be called at ``slow_check_at_s`` too. ``left_s`` returns the extra seconds that a work
+        item is granted after its deadline.
+        """
+        timed_out = []
+        # Coroutines enforce their own timeout, so for them only the check for slow slots is needed.
         for index, old in list((self._quick_slots if self._coroutines else self._working_slots).items()):
+            # Waiting for a connection does not count towards the timeout, unless the worker is being halted.
             if old.waits_since_s is not None and self.phase is not Phase.HALTED:
                 continue
             if index in self._quick_slots:
+                # Each handler call sets a new deadline, so a changed deadline shows that the batch is making progress.
                 if old.seen[0] != old.deadline_s:
                     old.seen = old.deadline_s, now_s
                 due_s = old.began_s + _OVERDUE * self._concurrency.estimate_s(len(old.items))
                 if now_s - min(old.seen[1], due_s) >= SOON_S:
                     del self._quick_slots[index]
                     self._note_waiting_work()
+            # Only a thread that is inside user code can lose its work item. Otherwise it might be about to commit.
             if not old.culprits or old.deadline_s > now_s:
                 continue
             if (more_s := left_s(old)) > 0:
                 old.deadline_s = now_s + more_s
             else:
+                # The new thread gets a copy, and the old object is marked as taken for good. When the old thread returns from
+                # the handler, ``leave`` sees that mark, and the thread ends without committing.
                 new = replace(
                     old, culprits=(), deadline_s=math.inf, waits_since_s=None, effects=set(), stall=None, session=None
                 )
@@ -343,9 +370,9 @@ class InFlight:
                 if index in self._quick_slots:
                     self._quick_slots[index] = new
                 old.taken = True
-                found.append(TimedOut(new, old.culprits, old.session))
+                timed_out.append(TimedOut(new, old.culprits, old.session))
                 self._abandoned_sessions += filter(None, [old.session])
-        return found
+        return timed_out
 
     def next_deadline_s(self) -> float:
         """Returns when ``time_out`` must be called for the handlers that run now."""
@@ -353,7 +380,8 @@ class InFlight:
         return min((work.deadline_s for work in works if work.culprits and work.waits_since_s is None), default=math.inf)
 
     def slow_check_at_s(self, now_s: float) -> float:
-        """Returns when ``time_out`` must be called because work waits for a slot that may turn out to be slow."""
+        """Returns when ``time_out`` must next check for slow slots. That is needed only while waiting work is kept from a free
+        slot because a busy slot is expected to finish soon."""
         if not (self._vacant_slots and self._has_waiting_work()) or self._choose_free_slot() is not None:
             return math.inf
         concurrency = self._concurrency
@@ -362,12 +390,12 @@ class InFlight:
         return now_s + (_SLOW_CHECK_IN_BACKLOG_S if has_backlog else _SLOW_CHECK_S)
 
     def has_free_slot(self) -> bool:
-        """May be called without the lock."""
+        """Returns whether a slot could take work now. May be called without the lock."""
         return bool(self._vacant_slots) and self._stuck_reason is None
 
     def latest_begin_s(self) -> float:
-        """Returns since when all slots have been in their present runs. Infinity if one is in none. Stuck threads count as
-        runs that began long ago."""
+        """Returns the time since which every slot has been busy with its current run, or infinity if any slot is not in a run.
+        Stuck threads count as runs that began long ago."""
         if self._stuck_reason is not None:
             return -math.inf
         works = self.unsettled_work()
@@ -384,7 +412,7 @@ class InFlight:
         self.drop_waiting_records()
 
     def halt(self) -> list[TimedOut]:
-        """Ends the time to stop, at which every deadline is due."""
+        """Ends the grace period of a stop. Every running handler times out at once, and their work items are returned."""
         self.phase = Phase.HALTED
         self.stop()
         return self.time_out(math.inf)
@@ -395,14 +423,17 @@ class InFlight:
     # Handler threads
 
     def next_slot(self) -> int | None:
-        """Returns the only slot that may get work now, if any is ready."""
+        """Returns the index of the slot that should get the next work item, or None if no work may start now."""
+        # After a new assignment nothing starts until the other workers' start markers have been read. Otherwise a crash suspect
+        # could run without isolation, or a message that still runs elsewhere could run twice.
         if self.phase is not Phase.RUNNING or self._checked_assignment != self._assignment or self._stuck_reason is not None:
             return None
         index = self._choose_free_slot() if self._has_waiting_work() else None
         return index if index is not None and self._dispatcher.has_ready() else None
 
     def hand_out(self, index: int, most: int, now_s: float) -> Work | None:
-        """Returns the next work of a slot: a key, or at most ``most`` records. Returns None if it has none now."""
+        """Returns the next work item for a slot: a leased key, or at most ``most`` records. Returns None if there is none for
+        it now."""
         if self.next_slot() != index:
             return None
         free = 1 if self._concurrency.is_single_threaded else len(self._vacant_slots)
@@ -421,50 +452,53 @@ class InFlight:
         return work
 
     def shorten_work(self, work: Work, count: int) -> list[Item]:
-        """Takes back all but the first ``count`` records. Returns the records that the thread is likely to get next; they stay
-        in the queue."""
+        """Reduces a work item to its first ``count`` records, and requeues the others. Returns the records that the thread is
+        likely to get next, which stay in the queue."""
         if count < len(work.items):
             was_owned = self._owns_partitions(work)
             self._dispatcher.unlock_keys(work)
             self._assign_records(work, work.items[:count])
+            # The partition was revoked while the batch was being decoded. The requeued records are the new owner's.
             if not was_owned:
                 self._drop_revoked_records()
         return self._dispatcher.peek_next_records(count) if len(self._working_slots) == 1 else []
 
     def name_records(self, work: Work, names: Sequence[Name], *, has_inbox: bool = True) -> Sequence[int]:
-        """Notes by which names the inbox knows the records; it knows none without an id. Takes back those that are claimed,
-        and later ones of their keys. Returns the indexes of the others."""
+        """Stores the inbox names (source, id) of a work item's records, unless one has no id. Requeues the records that an
+        earlier run has claimed, with the later records of their keys. Returns the indexes of the remaining records."""
         runnable: Sequence[int] = range(len(names))
         if (self._claimed_elsewhere or self._claimed_here) and self._owns_partitions(work):
             self._dispatcher.unlock_keys(work)
             runnable = self._dispatcher.hold_back(work.items, names, self._is_claimed)
             names = [names[index] for index in runnable]
             self._assign_records(work, [work.items[index] for index in runnable])
+        # Having names is what lets a run commit after its partition is revoked. That is safe only if the inbox will recognise
+        # every one of these messages when the next owner reads them.
         if has_inbox and _NAMELESS not in names and self._owns_partitions(work):
             work.names = names
         return runnable
 
     def _assign_records(self, work: Work, items: Sequence[Item]) -> None:
-        """Gives a work, whose keys are released, these of its records."""
+        """Sets the records of a work item and locks their keys. Its previous keys must have been unlocked."""
         work.items = items
         work.assignments = frozenset(map(_ASSIGNMENT, items))
         self._dispatcher.lock_keys(work)
         self._note_waiting_work()
 
     def may_begin(self, work: Work) -> bool:
-        """The first fence. Returns whether a handler may be called."""
+        """Returns whether a handler may be called for this work item. This is the first fence."""
         return self._stuck_reason is None and self._owns_partitions(work) and self.may_commit(work)
 
     def begin(self, work: Work) -> bool:
-        """Notes that a handler is called, unless it must not be."""
+        """Marks the work item as begun before a handler is called. Returns False if no handler may be called."""
         if not self.may_begin(work):
             return False
         work.begun = True
         return True
 
     def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
-        """Notes that user code begins to run for these messages. Returns False if it must not: no timeout would follow, or
-        one more thread might get stuck."""
+        """Records that user code is about to run for the messages ``culprits``, and sets its deadline. Returns False if it must
+        not run: the worker is halted, so no timeout would follow, or too many threads are already stuck."""
         if self.phase is Phase.HALTED or self._stuck_reason is not None:
             return False
         work.culprits = culprits
@@ -472,12 +506,13 @@ class InFlight:
         return True
 
     def leave(self, work: Work) -> bool:
-        """Notes that the user code has returned. Returns False if the work is no longer this thread's."""
+        """Records that the user code has returned. Returns False if the work item has timed out and was given to another
+        thread."""
         work.culprits = ()
         return not work.taken
 
     def may_commit(self, work: Work) -> bool:
-        """The second fence. Returns whether the work may be committed."""
+        """Returns whether the work item's transaction may be committed. This is the second fence."""
         return self.reason_not_to_commit(work) is None
 
     def reason_not_to_commit(self, work: Work) -> str | None:
@@ -486,6 +521,8 @@ class InFlight:
             return "a handler has run longer than timeout_s"
         if self.phase is Phase.HALTED:
             return "the process stops, and stop_timeout_s is over"
+        # A voided work item reports its reason. Any other may commit if it still has its partitions, or if it has begun and the
+        # inbox knows all of its messages; ``void`` is None then.
         if work.void is not None or (work.begun and work.names) or self._owns_partitions(work):
             return work.void
         if work.begun:
@@ -493,19 +530,19 @@ class InFlight:
         return "its partition was taken away"
 
     def must_cancel(self, work: Work) -> bool:
-        """Returns whether a coroutine should end now. An outside call that is torn off has an unknown outcome, so it may run
-        on until the time to stop is over, even if it cannot commit."""
+        """Returns whether the work item's coroutine should be cancelled now, because it can no longer commit. Cancelling a
+        ``ctx.once`` call would leave its outcome unknown, so such a call may continue until the stop timeout expires."""
         return not self.may_commit(work) and (not work.effects or self.phase is Phase.HALTED)
 
     def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
-        """Ends the work, for which its thread has used the processor for ``cpu_s``. ``done`` is committed and may be
-        acknowledged; the other records run again."""
+        """Finishes a work item and frees its slot. The ``done`` records are committed and may be acknowledged; the others run
+        again. ``cpu_s`` is the CPU time that its thread used."""
         assert self._working_slots[work.thread] is work
         del self._working_slots[work.thread]
         self._quick_slots.pop(work.thread, None)
         heapq.heappush(self._vacant_slots, work.thread)
         self.has_news = True
-        if not work.items and work.lease is None:  # all of its records were taken back
+        if not work.items and work.lease is None:  # all of its records were requeued
             return
         if self.prefetch is not None and work.lease is None:
             self.prefetch.note_batch(len(done), work.began_s, now_s)
@@ -515,8 +552,12 @@ class InFlight:
         self._dispatcher.unlock_keys(work, done)
         self._note_settled(done)
         self._note_room_for_queue_messages(now_s)
+        # The work item could not delete its start marker. Have the maintenance thread void it, or its messages would become
+        # crash suspects although no crash interrupted them.
         if work.transaction is not None and work.transaction.marker.id is not None:
             self._markers_to_void.append(work.transaction.marker.id)
+        # The partition was revoked during the run. If it has been assigned again since, the redelivered records were held back
+        # for this run, and may go on now.
         if not self._owns_partitions(work):
             self._claimed_here.difference_update(work.names)
             self._dispatcher.release_unclaimed(self._is_claimed)
@@ -526,19 +567,23 @@ class InFlight:
             self._end_lease(work.lease)
 
     def _note_settled(self, done: Sequence[Item]) -> None:
-        for (partition, assignment), run in groupby(done, _ASSIGNMENT):
+        for (partition, assignment), group in groupby(done, _ASSIGNMENT):
+            # Acknowledge a record only under the assignment with which it came. After a revoke, the position belongs to the
+            # partition's new owner.
             if self._owned.get(partition) == assignment:
-                self._settled += (items := list(run))
+                self._settled += (items := list(group))
                 self._fetched.remove(partition, *map(_SIZE, items))
                 self.needs_poll |= partition in self._paused and self._fetched.fill_ratio(partition, len(self._owned)) <= 0.5
 
     def _note_room_for_queue_messages(self, now_s: float) -> None:
-        """A queue also withholds a key's next message until this one is acknowledged."""
+        """Requests a poll if more messages may be taken from a queue, or none is waiting. A poll also sends the
+        acknowledgements, and a queue withholds a key's next message until the previous one is acknowledged."""
         if self.prefetch is not None and (not self._dispatcher.waiting or self.count_records_to_fetch(now_s) > 0):
             self.has_news = self.needs_poll = True
 
     def end_connection_wait(self, work: Work, now_s: float) -> None:
-        """Ends the wait for a connection, with or without one, and gives the work its time back."""
+        """Ends a work item's wait for a connection, whether or not it got one, and postpones its deadline by the time it
+        waited."""
         since_s, work.waits_since_s = work.waits_since_s, None
         if since_s is not None:
             work.deadline_s += now_s - since_s
@@ -546,23 +591,27 @@ class InFlight:
             work.seen = work.deadline_s, now_s
 
     def should_give_back(self, work: Work) -> bool:
-        """Returns whether work that has written and run nothing should be given back, and not wait for a connection."""
+        """Returns whether a work item that has not run or written anything should be given back instead of waiting for a
+        connection, because the worker is stopping or the item may no longer begin."""
         is_untouched = not work.begun and (work.transaction is None or work.transaction.marker.id is None)
-        is_acknowledged = self._acknowledged_first and bool(work.items)  # no other member would get them
+        is_acknowledged = self._acknowledged_first and bool(work.items)  # no other group member would get these records
         return is_untouched and not is_acknowledged and (self.phase is not Phase.RUNNING or not self.may_begin(work))
 
     def note_server(self, work: Work, server: str, first: str | None = None) -> None:
-        """Notes the server of the new connection for ``work``. Another one than before may lack the latest commits, so what was
-        read behind these must not run ahead of them: the messages of a leased key, and with ``positions_in_database`` all
-        records. ``first`` is the server that another consumer of the process has reached first."""
+        """Records which database server the work item's new connection has reached, and handles a failover.
+
+        A different server may lack the latest commits, so messages that were read after those commits must not run ahead of
+        them. That voids the messages already read for a leased key, and with ``positions_in_database`` all records. ``first``
+        is the server that any consumer of this process reached first.
+        """
         self._server = self._server or first
         has_read = work.lease is not None and work.transaction is not None and work.transaction.deliveries
         if work.server not in (None, server) and has_read:
             work.void = _FAILED_OVER
         if self._server not in (None, server) and self._positions_in_database:
-            for one in self.unsettled_work():
-                if one.items:
-                    one.void = _FAILED_OVER
+            for other in self.unsettled_work():
+                if other.items:
+                    other.void = _FAILED_OVER
             self.revoke()
             self.must_rejoin = self.has_news = self.needs_poll = True
         self._server = work.server = server
@@ -571,14 +620,16 @@ class InFlight:
         return name in self._claimed_elsewhere or name in self._claimed_here
 
     def _end_lease(self, lease: Lease) -> None:
-        if self._leases.get(lease.key) is lease:  # else the key was leased again since the thread's COMMIT
+        # Otherwise the key was leased again between the thread's COMMIT and now, and the new lease must be kept.
+        if self._leases.get(lease.key) is lease:
             del self._leases[lease.key]
 
     def _owns_partitions(self, work: Work) -> bool:
         return self._acknowledged_first or self._owned.items() >= work.assignments
 
     def _release_revoked_partitions(self) -> None:
-        """Releases the partitions that were taken away. Their begun runs claim their messages, since a partition can return."""
+        """Drops the waiting and unacknowledged records of revoked partitions. Work items that are still running claim their
+        messages, because the partition may be assigned to this worker again and deliver them a second time."""
         self._drop_revoked_records()
         self._settled = [item for item in self._settled if self._owned.get(item.partition) == item.assignment]
         for work in self.unsettled_work():
@@ -592,11 +643,13 @@ class InFlight:
 
     def _drop_records(self, is_gone: Callable[[Item], bool]) -> None:
         self._dispatcher.drop(is_gone)
-        self._note_waiting_work()  # a record that was held back has locked its key, whose retry may now begin
+        # A dropped record may have been held back. Its key is unlocked now, so that key's retry may begin.
+        self._note_waiting_work()
 
     def _choose_free_slot(self) -> int | None:
-        """Returns the slot that may begin work: the first free one, so that a light load needs one thread. None may if an
-        earlier one works alone or will soon have done all, since fewer transactions cost less. A slow one does not count."""
+        """Returns the lowest free slot, so that a light load needs only one thread. Returns None if a lower slot is working in
+        single-threaded mode, or will soon have handled everything, because fewer transactions cost less. Slow slots are
+        ignored."""
         if not self._vacant_slots:
             return None
         first = self._vacant_slots[0]
@@ -628,23 +681,27 @@ class InFlight:
         self.has_news = True
 
     def set_claims_of_others(self, names: Set[Name]) -> None:
-        """Notes which messages other workers are running now. Records that were held back for any other message go on."""
+        """Sets the messages that other workers are running now. Records that were held back for any other message are
+        released."""
         self._claimed_elsewhere = names
         self._dispatcher.release_unclaimed(self._is_claimed)
         self._fetched.claimed = len(names)
         self._note_waiting_work()
 
     def waits_for_other_workers(self) -> bool:
-        """Returns whether a record is held back until ``set_claims_of_others`` leaves its message out."""
+        """Returns whether a record is held back because another worker is running its message. ``set_claims_of_others``
+        releases it."""
         return not self._claimed_elsewhere.isdisjoint(self._dispatcher.held_back_names())
 
     def has_lasting_backlog(self) -> bool:
-        """Returns whether records have waited for a thread all the time since the last call. The backlog of slow handlers
-        waits in its queue, so there it counts that no thread is free, unless ``count_records_to_fetch`` asks between retries
-        and gets nothing."""
-        was, self._has_backlog = self._has_backlog, self._dispatcher.waiting > 0
+        """Returns whether records have been waiting for a thread the whole time since the last call.
+
+        With a queue broker, the backlog of slow handlers stays in the queue. There it also counts as a backlog if no slot is
+        free, unless the slots are only busy with retries and the polls between them fetch nothing.
+        """
+        had_backlog, self._has_backlog = self._has_backlog, self._dispatcher.waiting > 0
         is_busy = not self._vacant_slots and (len(self) > 0 or not self._dispatcher.leases)
-        return (was and self._has_backlog) or (self.prefetch is not None and is_busy)
+        return (had_backlog and self._has_backlog) or (self.prefetch is not None and is_busy)
 
     def count_keys_to_lease(self) -> int:
         """Returns how many more keys may be leased now."""
@@ -653,7 +710,7 @@ class InFlight:
 
     def take_in_key(self, lease: Lease) -> None:
         """Queues a leased key whose retry is due."""
-        # It began after ``count_keys_to_lease``; the lease expires, like those that ``set_stuck`` ends.
+        # The worker got stuck after ``count_keys_to_lease``. Let the lease expire, like those that ``set_stuck`` drops.
         if self._stuck_reason is not None:
             return
         self._leases[lease.key] = lease
@@ -661,13 +718,13 @@ class InFlight:
         self._note_waiting_work()
 
     def take_abandoned_sessions(self) -> list[Session]:
-        """Returns the sessions of threads whose work was taken, each once."""
+        """Returns and forgets the database sessions of the threads whose work item has timed out."""
         taken, self._abandoned_sessions = self._abandoned_sessions, []
         return taken
 
     def take_markers_to_void(self) -> list[int]:
-        """Returns the start markers that ended work could not delete, each once; after ``halt`` also those of unsettled work.
-        They must be voided, or their messages would be crash suspects."""
+        """Returns and forgets the start markers that finished work items could not delete. After ``halt`` it also returns those
+        of unfinished work items. They must be voided, or their messages would become crash suspects."""
         taken, self._markers_to_void = self._markers_to_void, []
         works = self.unsettled_work() if self.phase is Phase.HALTED else []
         markers = [work.transaction.marker.id for work in works if work.transaction is not None]

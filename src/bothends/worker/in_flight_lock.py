@@ -1,4 +1,4 @@
-"""The one lock of a host guards the ``InFlight`` of each consumer, the loans of connections, and the idle threads."""
+"""Defines a host's single lock, which guards each consumer's ``InFlightTracker``, the connection loans and the idle threads."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ __all__ = ["HostLock", "InFlightLock"]
 
 
 class HostLock:
-    """Is not reentrant. A block must not wait, do I/O or run user code; it adds such calls to ``afterwards``."""
+    """The lock that all workers of a host share. It is not reentrant. Code under the lock must not wait, do I/O or run user
+    code; it appends such calls to ``afterwards`` instead."""
 
     def __init__(self) -> None:
         self.plain = threading.Lock()
-        """The lock itself, for blocks that have nothing to follow up."""
+        """The underlying lock, for blocks that schedule no follow-up calls."""
         self.before_release: deque[Callable[[], object]] = deque()
         """Calls that are made at the end of the block, under the lock. They may add more."""
         self.afterwards: list[Callable[[], object]] = []
@@ -41,9 +42,9 @@ class InFlightLock:
 
     def __init__(self, in_flight: InFlight, lock: HostLock) -> None:
         self.on_news: Callable[[], None] = lambda: None
-        """Is called under the lock after each block that has left ``has_news`` set."""
+        """Called under the lock at the end of each block that leaves ``has_news`` set."""
         self.in_flight = in_flight
-        """For calls that leave no news, which need only the plain lock."""
+        """Direct access, for calls that never set ``has_news`` and therefore need only the plain lock."""
         self._lock = lock
         self._plain = lock.plain
 

@@ -1,12 +1,13 @@
 """Watches the abandoned threads of one consumer, whose handlers have run past their timeout.
 
+If the run has a transaction, that is rolled back, so the retry may run while the old thread still exists. Such threads matter
+only when they pile up. A run without a transaction must not overlap its retry, so the slot that has taken over the work item
+waits until the thread has ended or counts as stuck. A thread that is stuck inside ``ctx.once`` is left to finish that call, and
+``if_unknown`` decides about its retry.
+
     abandoned ─▶ interrupted ─▶ ends
         └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
                                           └─ it cannot retire ─▶ dead letter
-
-A transaction is rolled back, so its retry may run beside the thread, and only a pile of such threads matters. A run without a
-transaction must not overlap its retry, so the slot that has taken over its work waits until the thread has ended or is stuck.
-A thread that is stuck within ``ctx.once`` is left to finish that call, and ``if_unknown`` decides about its retry.
 """
 
 from __future__ import annotations
@@ -28,26 +29,29 @@ from bothends.worker.work import Stall, TimedOut
 __all__ = ["ABANDONED_MAX", "LateThread", "LateThreads"]
 
 ABANDONED_MAX = 4
-"""Too many abandoned threads of one consumer are stuck from this number on."""
+"""A consumer stops taking messages once this many of its abandoned threads are stuck."""
 _GRACE_S = 5.0
 """Seconds that an abandoned thread gets to end before it counts as stuck. Its start marker must remain a claim for so long."""
 _STEP_MAX_S = 0.5
-"""Most seconds of the grace period that pass between two checks. A longer gap means that this process stood still."""
+"""At most this many seconds of the grace period are counted between two checks. A longer gap means that this process was
+frozen."""
 _ENDING_MAX = 32
-"""There are also too many if this many more are abandoned than working. Short timeouts add them quickly."""
+"""A consumer also stops taking messages once its abandoned threads outnumber its slots by this many. Short timeouts add such
+threads quickly."""
 _REMEDY = "give the handlers' calls to other systems timeouts of their own"
 _log = logs.get("worker")
 
 
 @dataclass(eq=False, slots=True)
 class LateThread:
-    """The host's lock guards the fields. The slot that has taken over reads them without it."""
+    """A thread that was abandoned because its handler ran past its timeout. The host's lock guards the fields, but the slot
+    that has taken over its work item reads them without the lock."""
 
     thread_id: int
     key: OrderingKey | None
     """The key whose retry must not overlap the thread. None if the run has a transaction."""
     effects: Set[EffectKey]
-    """The calls of ``ctx.once`` that it makes now."""
+    """The ``ctx.once`` calls that the thread is making now."""
     cause: str
     checked_at_s: float
     waited_s: float = 0.0
@@ -64,8 +68,11 @@ class LateThread:
 
 
 class LateThreads:
-    """Only a new process frees what a stuck thread has taken. ``retire_process`` asks for one, and returns whether this process
-    is going to end; it may be repeated. It is None if the process is the application's."""
+    """Interrupts a consumer's abandoned handler threads, and reacts when they do not end.
+
+    Only a new process frees what a stuck thread holds. ``retire_process`` requests one and returns whether this process is
+    going to end; it may be called repeatedly. It is None if the process belongs to the application.
+    """
 
     def __init__(self, shared: SharedState, retire_process: Callable[[], bool] | None) -> None:
         self.problem: str | None = None
@@ -77,7 +84,8 @@ class LateThreads:
         self._retire_process = retire_process
 
     def add(self, slot: object, thread_id: int, effects: Set[EffectKey], timed_out: TimedOut) -> LateThread:
-        """Must be called under the lock, like the next method. So the thread is alive, and its id is not another one's."""
+        """Starts watching a thread whose handler has timed out, and interrupts it. Like ``note_ended``, this must be called
+        under the host's lock. That guarantees that the thread is still alive, and that its id has not been reused."""
         culprit = timed_out.culprits[0]
         cause = f"the handler ran longer than timeout_s={self._shared.config.timeout_of(culprit.handler):g}"
         key = culprit.queue if culprit.effects else None
@@ -91,13 +99,14 @@ class LateThreads:
             self._host.withheld_keys.pop(late, None)
 
     def check(self) -> None:
-        """The clock thread calls this on each tick, without the lock."""
+        """Checks which abandoned threads are stuck, and retires the process or stops taking messages if necessary. The clock
+        thread calls this on each tick, without the lock."""
         with self._shared.in_flight_lock as in_flight:
             self._interrupt_and_count_time()
             abandoned = len(self.by_slot)
             stuck = [late for late in self.by_slot.values() if late.waited_s >= _GRACE_S]
             for late in stuck:
-                if late.effects:  # the end of the process would tear the call off
+                if late.effects:  # ending the process would cut off its ``ctx.once`` call
                     late.key = None
             too_many = len(stuck) >= ABANDONED_MAX or abandoned >= in_flight.slot_count + _ENDING_MAX
         must_retire = too_many or any(late.key is not None for late in stuck)
@@ -110,7 +119,8 @@ class LateThreads:
             self._change_intake(abandoned, too_many=too_many, retires=retires)
 
     def _interrupt_and_count_time(self) -> None:
-        """Leaves out the time in which this process stood still, or a database was silent that the threads may wait for."""
+        """Interrupts each abandoned thread once, and adds the elapsed time to its grace period. Time does not count if this
+        process was frozen, or if the database, which the threads may be waiting for, did not answer."""
         now_s = time.monotonic()
         is_silent = self._host.clock.watch_for_silence()() is not Silence.NONE
         for late in self.by_slot.values():
@@ -124,7 +134,7 @@ class LateThreads:
         cause = f"{late.cause}, and its thread has not ended"
         if retires:
             self._host.withheld_keys[late] = WithheldKey(config.number, late.key, config.worker, config.lease_s)
-            # The delay lasts until the heartbeat has leased the key.
+            # The retry is delayed by one lease, which gives the heartbeat time to lease the key.
             late.stuck_error = HandlerStuck(f"{cause}; its process is replaced before any retry", config.lease_s)
         else:
             late.stuck_error = HandlerStuck(f"{cause}; a retry could overlap it, so restart its process before a redrive", None)
@@ -136,7 +146,8 @@ class LateThreads:
         if too_many:
             waits = "this consumer takes no messages until they end, or the process restarts"
             effect = "this process is replaced" if retires else waits
-            with self._host.lock:  # a log handler may block, as one that sends mail does, and the clock thread must not
+            # Log on another thread. A log handler may block, for example to send mail, and the clock thread must not.
+            with self._host.lock:
                 self._host.threads.submit(
                     partial(self._log_too_many, abandoned, effect), lambda _: self._log_too_many(abandoned, effect)
                 )

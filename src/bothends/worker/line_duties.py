@@ -1,4 +1,4 @@
-"""Does a worker's regular work for keys that wait in lines: wakes them, and stops fetching when too many wait."""
+"""Does a worker's periodic work for keys in wait queues: wakes them, and stops fetching when too many are waiting."""
 
 from __future__ import annotations
 
@@ -14,21 +14,23 @@ from bothends.worker.shared_state import SharedState
 __all__ = ["LineDuties"]
 
 PAUSING_KEYS = 1_000
-"""Keys in the lines that every message would join, from which further messages stay with the broker."""
+"""Once this many keys are in a wait queue that every message would join, further messages are left with the broker."""
 _WAKE_MIN_S, _WAKE_MAX_S = 0.01, 0.5
-"""Seconds between two looks at the lines. Another worker's changes are noticed after the second."""
+"""The minimum and maximum seconds between two checks of the wait queues. Another worker's changes are noticed within the
+maximum."""
 _COUNT_S = 0.25
 _PROLONG_S = 60.0
 """Seconds between two searches for keys that would soon be due without being woken."""
 _FASTEST = Room(20_000, 100 * 1024**2)
-"""What the workers of a consumer are taken to park in a second at most. So it is known how long the room lasts."""
+"""The assumed maximum that a consumer's workers can park per second. It gives a lower bound for how long the remaining capacity
+lasts."""
 _MEASURE_SHARE = 50
 """Measuring the waiting messages takes at most a fiftieth of the time."""
 
 
 class LineDuties:
-    """Sends nothing while the consumer has no line. ``room`` limits the waiting messages. Only the maintenance thread may use
-    this."""
+    """Wakes the keys in a consumer's wait queues, and limits fetching while too many messages wait. Sends no statement while
+    the consumer has no wait queue. ``room`` is the limit for waiting messages. Only the maintenance thread may use this."""
 
     def __init__(self, shared: SharedState, room: Room) -> None:
         self._shared = shared
@@ -47,7 +49,8 @@ class LineDuties:
             self.due_at = min(self.due_at, time.monotonic())
 
     def note_parked(self) -> None:
-        """Notes that this worker has parked messages or retried a key, which may have begun a line or made room in one."""
+        """Schedules a check of the wait queues after this worker has parked messages or retried a key. That may have started a
+        queue, or freed capacity for one."""
         if self._has_lines or any(gate.is_active() for gate in self._shared.config.gates):
             self._has_lines = True
             self.due_at = min(self.due_at, time.monotonic() + _WAKE_MIN_S)
@@ -56,7 +59,7 @@ class LineDuties:
         return self._has_lines or self._is_crowded or self.is_full or self.due_at < math.inf
 
     def wake_keys(self) -> Steps[bool]:
-        """Alone. Returns whether it has woken any."""
+        """Wakes the first keys of the wait queues, if that is due. Returns whether it woke any. Runs outside a transaction."""
         if time.monotonic() < self.due_at:
             return False
         if time.monotonic() >= self._prolong_at:
@@ -72,7 +75,8 @@ class LineDuties:
         return keys > 0
 
     def limit_fetching(self) -> Steps[None]:
-        """Alone. Pauses the topics whose messages would only join a long line, and sets ``is_full``."""
+        """Pauses the topics whose messages would only join a long wait queue, and updates ``is_full``. Runs outside a
+        transaction."""
         config = self._shared.config
         inbox = config.store.inbox
         if (self._has_lines or self._is_crowded) and time.monotonic() >= self._count_at:
@@ -90,7 +94,8 @@ class LineDuties:
             self._measure_at = ended + max(_COUNT_S, lasts_s, _MEASURE_SHARE * (ended - began))
 
     def _find_crowded_topics(self) -> Steps[set[str]]:
-        """Returns the topics whose next message would have ``PAUSING_KEYS`` keys ahead of it. A higher band goes on."""
+        """Returns the topics whose next message would have ``PAUSING_KEYS`` keys ahead of it in a wait queue. Topics of a
+        higher priority are left out."""
         config = self._shared.config
         bands = config.consumer.bands
         crowded: set[str] = set()

@@ -1,4 +1,4 @@
-"""Stores which message of a batch has run for long. Quick handlers and idle workers cause no statement."""
+"""Stores which message of a batch has been running for a long time. Quick handlers and idle workers cause no statement."""
 
 from __future__ import annotations
 
@@ -25,31 +25,34 @@ _NoteKey = tuple[str, int, Session | None]
 
 
 class LongCalls:
-    """Belongs to the heartbeat thread."""
+    """Stores which long-running handler call each batch is in, for ``bothends running``. Only the heartbeat thread uses it."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._stored: dict[_NoteKey, OpenCall | None] = {}
-        """None where it is unsure what is stored."""
+        """The calls that are stored in the database. A value is None if a write has failed, so that the stored state is
+        unknown."""
         self._has_warned = False
 
     def store_changes(self, workers: Sequence[SharedState], connection: Connection) -> None:
-        """Stores what has changed since the last call. What fails is tried again with the next, and delays no heartbeat."""
-        now = _find_long_calls(workers)
-        changed = [key for key in self._stored if key not in now]
-        changed += [key for key, call in now.items() if self._stored.get(key) is not call]
+        """Stores the long-running calls that have begun or ended since the last call. A failed write is repeated next time, and
+        does not delay the heartbeat."""
+        current = _find_long_calls(workers)
+        changed = [key for key in self._stored if key not in current]
+        changed += [key for key, call in current.items() if self._stored.get(key) is not call]
         if not changed:
             return
         self._stored |= dict.fromkeys(changed[: max(0, _UNSURE_MAX - len(self._stored))])
         try:
-            if run(self._store.running.note([_build_note(key, now.get(key)) for key in changed]), connection):
-                self._stored = dict(now)
+            if run(self._store.running.note([_build_note(key, current.get(key)) for key in changed]), connection):
+                self._stored = dict(current)
         except Exception as error:
             connection.rollback()
             self._log_failure(error)
 
     def _log_failure(self, error: Exception) -> None:
-        """An outage is reported by the next heartbeat."""
+        """Logs a failed write, as a warning only the first time. Lock conflicts and outages are logged at debug level; the next
+        heartbeat reports an outage."""
         if self._has_warned or fault_of(error) in (StoreFault.CONTENTION, StoreFault.UNAVAILABLE):
             _log.debug("long_run_not_noted", error=error)
         else:
@@ -62,12 +65,12 @@ def _build_note(key: _NoteKey, call: OpenCall | None) -> Note:
 
 
 def _find_long_calls(workers: Sequence[SharedState]) -> dict[_NoteKey, OpenCall]:
-    found = {}
+    calls = {}
     for worker in workers:
         long_before_s = worker.config.batch_sizer.clock() - LONG_S
         with worker.in_flight_lock as in_flight:
             for work in in_flight.unsettled_work():
                 call = None if work.transaction is None else work.transaction.calls.open_call
                 if call is not None and call.began_s <= long_before_s:
-                    found[worker.config.worker, call.run, work.session] = call
-    return found
+                    calls[worker.config.worker, call.run, work.session] = call
+    return calls

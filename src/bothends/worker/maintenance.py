@@ -1,8 +1,8 @@
-"""Maintenance: the regular duties of one consumer in the database. ``maintenance_thread.py`` does them.
+"""Does the periodic database work of one consumer, on the thread in ``maintenance_thread.py``.
 
-A *round* follows each poll of all consumers, and does only the duties that have a cause: it reads the start markers of dead
-workers after an assignment, leases keys whose retry is due, and so on. Ordinary messages give no cause. What must be asked or
-written regularly is done for all consumers together, by ``MaintenanceThread``.
+A *round* follows each poll of all consumers' state, and does only the duties that are needed: it reads the start markers of
+dead workers after an assignment, leases keys whose retry is due, and so on. Ordinary messages trigger none of them. Whatever
+must be read or written regularly is done for all consumers together, by ``MaintenanceThread``.
 """
 
 from __future__ import annotations
@@ -52,14 +52,15 @@ _STALL_TEXT_MAX = 500
 _RECORD_SCHEDULE_S = 60.0
 """Seconds after which a worker records its job's schedule again, in case a worker of another release has replaced it."""
 _NEWER_S = 300.0
-"""Seconds between two tries of events that were too new, if no partitions are assigned meanwhile."""
+"""Seconds between two retries of events whose version was too new for a worker, unless partitions are assigned in between."""
 _MEASURE_SHARE = 20
 """Measuring the parked messages takes at most a twentieth of the time."""
 _OUTAGE_S = 0.5
 _LOCKED_S, _LOCKED_REST_S = 5.0, 2.0
-"""Seconds from which a row that stays locked is logged, and between two tries, each of which delays other consumers."""
+"""Seconds after which a row that stays locked is logged, and seconds between two tries, each of which delays the other
+consumers."""
 _RANDOM_ID = os.urandom(3).hex()
-"""Tells workers apart that have the same host name and process id, as replicas in containers may."""
+"""Distinguishes workers that have the same host name and process id, as replicas in containers may."""
 _log = logs.get("worker")
 
 
@@ -74,7 +75,9 @@ def process_name() -> str:
 
 
 class Maintenance:
-    """``room`` limits the parked messages. Only the maintenance thread uses methods and fields, unless they say otherwise."""
+    """The periodic database work of one consumer: leasing due retries, reading start markers, and reporting progress and
+    problems. ``room`` is the limit for parked messages. Only the maintenance thread uses the methods and attributes, unless
+    they say otherwise."""
 
     def __init__(self, shared: SharedState, room: Room) -> None:
         self.shared = shared
@@ -86,7 +89,7 @@ class Maintenance:
         self.application = application_of(shared.config.consumer)
         self._connection: Connection  # set in ``do_round`` and ``leave``
         self.is_leaving = False
-        """Set by the poll thread, which then waits for ``has_left``."""
+        """Set by the poll thread when the worker stops. That thread then waits for ``has_left``."""
         self.has_left = threading.Event()
         self.due_at = 0.0
         self.stall_detector = StallDetector(shared)
@@ -102,7 +105,8 @@ class Maintenance:
         self.counts_due_at = math.inf
         """When ``take_counts`` is to be called; never while nothing has been counted."""
         self.owed_counts: HourlyCounts | None = None
-        """What ``take_counts`` has taken. The next round stores it, unless the statement for all consumers has."""
+        """The counts that ``take_counts`` has taken and that are not stored yet. The next round stores them, unless the
+        statement for all consumers does."""
         self.applications: list[str] = []
         self._processed = 0
         """The processed messages that are not yet reported."""
@@ -123,8 +127,8 @@ class Maintenance:
     # Results of the poll of all consumers
 
     def apply_poll_result(self, news: News | None) -> bool:
-        """Returns whether messages were handled since the last poll. Without ``news`` the consumer's row is gone, and its own
-        report fails."""
+        """Applies this consumer's state from the poll of all consumers. Returns whether messages were handled since the last
+        poll. ``news`` is None if the consumer's row is gone, in which case its own report will fail."""
         now = time.monotonic()
         self._is_cut_off = False
         self.due_at = max(now, self._backoff_until)
@@ -146,13 +150,15 @@ class Maintenance:
         return processed is not None
 
     def note_poll_failed(self, error: Exception, misfit: ConfigError | None) -> None:
-        """Notes that the poll of all consumers has failed. Until one succeeds, the rounds only try to tell so."""
+        """Records that the poll of all consumers has failed. Until a poll succeeds, the rounds skip their regular duties and
+        only try to report the problem."""
         self._is_cut_off = True
         self.due_at = max(time.monotonic(), self._backoff_until)
         self._report_failure(error, misfit)
 
     def pending_report(self) -> Report | None:
-        """Returns a report that is owed, or will be soon: so those of idle consumers come to be written together."""
+        """Returns the consumer's progress report if it is due or will be soon, and otherwise None. Reporting early lets the
+        reports of idle consumers be written together."""
         joined = self._membership is not None
         is_soon = joined and self._news.unseen_s > self._config.store.hosts.seen_every_s / 2
         return Report(self.number, self._processed, joined) if self.owes_report or is_soon else None
@@ -162,31 +168,33 @@ class Maintenance:
         self.owes_report = False
 
     def take_counts(self, now: float) -> HourlyCounts | None:
-        """Takes counts that are due, or will be soon: so those of all consumers come to be written together."""
+        """Takes the hourly counts if they are due or will be soon, so that the counts of all consumers can be written together.
+        Returns None if there is nothing for that shared statement to write."""
         if now < self.counts_due_at - _HOURLY_COUNTS_S / 2 or self.owed_counts is not None:
             return None
         with self._in_flight_lock as in_flight:
             self.owed_counts = in_flight.counts.take(self.number)
         self._counts_taken_at, self.counts_due_at = now, math.inf
-        return None if cannot_verify(self._config.consumer) else self.owed_counts  # its round has more to write
+        # For a consumer that cannot be verified, more must be written with the counts, so its own round stores them.
+        return None if cannot_verify(self._config.consumer) else self.owed_counts
 
-    def compare_applications(self, found: list[str]) -> None:
-        """Warns if another application has workers of this consumer: a copied service with an unchanged name takes events
-        away."""
-        self._must_record_application = self.application not in found
+    def compare_applications(self, applications: list[str]) -> None:
+        """Warns if workers of another application run this consumer too. A copied service whose name was not changed takes
+        events away from the original."""
+        self._must_record_application = self.application not in applications
         if self._must_record_application:
             return
         if self._config.consumer.fed_by_service:
-            found = one_of_each_name(found)
-        if len(found) > 1 and found != self.applications:
+            applications = one_of_each_name(applications)
+        if len(applications) > 1 and applications != self.applications:
             _log.warning(
                 "consumer_shared",
                 consumer=self.shared.group,
-                applications=found,
+                applications=applications,
                 effect="each event reaches only one of them",
                 do=SHARED_CONSUMER_REMEDY,
             )
-        self.applications = found
+        self.applications = applications
 
     # Rounds
 
@@ -203,10 +211,10 @@ class Maintenance:
             self._perform_due_duties(time.monotonic())
         except Exception as error:
             connection.rollback()
-            self._has_retry_work = True  # so the next round succeeds only if it can lease
+            self._has_retry_work = True  # so that the next round counts as successful only if it can lease keys
             self.due_at = self._backoff_until = time.monotonic() + self._handle_duty_failure(error)
             return
-        self.due_at = math.inf  # the next poll sets it, also if it fails
+        self.due_at = math.inf  # the next poll sets it again, even if that poll fails
         if not self._is_cut_off:
             self.stall_detector.note_duties_done()
             outages.back(self._config.store.url, self.stall_detector.outage_reporter)
@@ -216,7 +224,8 @@ class Maintenance:
                 self.due_at = min(self.due_at, now + min(_IDLE_S, self._config.lease_s / 8))
 
     def _perform_due_duties(self, now: float) -> None:
-        """Is called every second for each consumer, so a duty without a cause should cost no call."""
+        """Does the maintenance duties that are due. This is called every second for each consumer, so a duty that is not needed
+        should not even cost a function call."""
         shared, config, news = self.shared, self._config, self._news
         with self._in_flight_lock as in_flight:
             self._abandoned_sessions += in_flight.take_abandoned_sessions()
@@ -224,7 +233,8 @@ class Maintenance:
             must_read_markers = self._claims.is_due(in_flight)
         if self._abandoned_sessions:
             self._end_abandoned_sessions()
-        if self.stall_detector.has_report():  # first, so that it can tell of a later duty that fails each time
+        # Do this first, so that it can report a later duty that fails in every round.
+        if self.stall_detector.has_report():
             self._execute_in_transaction(self.stall_detector.store_current_trouble())
         if self._is_cut_off:
             return
@@ -236,8 +246,8 @@ class Maintenance:
         if self.owes_report:
             self._report_progress()
         if self._membership is not None and self._must_record_application:
-            found = self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
-            self.compare_applications(found)
+            applications = self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
+            self.compare_applications(applications)
         if now >= self._report_stalls_at:
             self._report_stalls(now)
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
@@ -264,7 +274,8 @@ class Maintenance:
             self._store_hourly_counts()
 
     def leave(self, connection: Connection) -> None:
-        """Does the last round. It lets other workers have the retries that no thread has begun, before their leases end."""
+        """Does the consumer's last maintenance round when its worker stops. Writes the final reports, and releases the leases
+        of retries that no thread has begun, so that other workers need not wait for them to expire."""
         self._connection = connection
         with self._in_flight_lock as in_flight:
             self._markers_to_void += in_flight.take_markers_to_void()
@@ -289,7 +300,7 @@ class Maintenance:
             _log.debug("last_round_failed", error=error)
 
     def _handle_duty_failure(self, error: Exception) -> float:
-        """Reports the error. Returns the seconds until the next round."""
+        """Reports the error of a maintenance duty. Returns the seconds until the next round."""
         store = self._config.store
         lasts_s = self.stall_detector.note_duty_failed(error) if store.dialect.many_writers and not self._is_cut_off else 0.0
         is_locked = store.dialect.many_writers and fault_of(error) is StoreFault.CONTENTION
@@ -307,11 +318,12 @@ class Maintenance:
             outages.lost(self._config.store.url, self.stall_detector.outage_reporter, error, refused=is_refusal(error))
 
     def _execute_without_transaction(self, steps: Steps[T]) -> T:
-        """Is for steps that wait for no locked row."""
+        """Executes statements outside a transaction. Only for statements that never wait for a locked row."""
         return run(steps, self._connection)
 
     def _execute_in_transaction(self, steps: Steps[T]) -> T:
-        """Is for steps that may wait for a locked row. A transaction gives way to a lock: all consumers wait meanwhile."""
+        """Executes statements that may wait for a locked row. They run in a transaction with a short lock timeout, because the
+        maintenance of all consumers waits meanwhile."""
         connection = self._connection
 
         def execute(statement: Sql) -> Result:
@@ -327,15 +339,16 @@ class Maintenance:
     # Duties
 
     def _end_abandoned_sessions(self) -> None:
-        """Ends the sessions of abandoned threads. Their successors do so too, but may get no connection until then: at the
-        server's limit, or in a locked database in memory."""
+        """Ends the database sessions of abandoned threads. The threads that take over do so too, but may be unable to get a
+        connection until then: at the server's connection limit, or on a locked in-memory database."""
         while self._abandoned_sessions:
             self._execute_without_transaction(self._config.store.sessions.end(self._abandoned_sessions[-1]))
             self._abandoned_sessions.pop()
 
     def _end_overdue_isolation(self) -> None:
-        """Lets others run beside a slow suspect. Its start marker must say so first, or their crash would be charged to it.
-        On SQLite that has to wait while the suspect's transaction locks the file."""
+        """Ends the exclusive run of a slow crash suspect, so that other runs may start. Its start marker is updated first, or a
+        crash in one of those runs would be charged to the suspect. On SQLite that update has to wait while the suspect's
+        transaction locks the file."""
         lapsing = self.shared.isolation.find_due_lapse(self.shared)
         if lapsing is not None and self._execute_without_transaction(
             self._inbox.mark_lapses(lapsing.lapse.run, lapsing.lapse.lapses, alone=False)
@@ -347,7 +360,8 @@ class Maintenance:
         self._markers_to_void = []
 
     def _report_stalls(self, now: float) -> None:
-        """Records errors that make neither a retry nor a dead letter, and so would show nowhere in the database."""
+        """Stores the errors that have been stalling work items for a long time. They cause neither a retry nor a dead letter,
+        and so would not show anywhere else in the database."""
         with self._in_flight_lock as in_flight:
             stalls = in_flight.stalls()
         errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
@@ -356,8 +370,8 @@ class Maintenance:
             self._execute_in_transaction(self._inbox.saw(self.number, "stall", errors))
 
     def _retry_too_new_events(self) -> None:
-        """Makes keys due that wait for a newer worker. In a rolling release, an old worker may park an event after the last
-        new one has started."""
+        """Makes the keys due that are waiting for a worker that knows a newer event version. In a rolling deployment, an old
+        worker may park such an event after the last new worker has started."""
         if not self._retry_too_new_at or self._news.has_parked:
             self._execute_without_transaction(self._inbox.wake_schema(self.number))
             self._has_retry_work = self._must_measure_parked = True
@@ -365,9 +379,9 @@ class Maintenance:
 
     def _record_topic_ids(self, broker: str, topic_ids: Mapping[str, str]) -> None:
         self._connection.begin()
-        anew = self._execute_in_transaction(self._inbox.reads(self.number, broker, topic_ids))
+        recreated = self._execute_in_transaction(self._inbox.reads(self.number, broker, topic_ids))
         self._recorded_topic_ids = topic_ids
-        for topic in anew:
+        for topic in recreated:
             _log.error(
                 "topic_made_anew",
                 consumer=self.shared.group,
@@ -386,7 +400,9 @@ class Maintenance:
             self._execute_in_transaction(self._inbox.saw(self.number, kind, types))
         if cannot_verify(self._config.consumer):
             self._execute_in_transaction(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
-        self.owed_counts = None  # first, since a write without an answer may have landed
+        # Clear the counts before writing them. A write that gets no answer may have succeeded, and repeating it would count
+        # twice.
+        self.owed_counts = None
         hour = int(self.shared.host.clock.now_s() // 3600)
         self._execute_in_transaction(self._inbox.add_hourly_counts(self.number, hour, **counts.numbers))
 
@@ -396,22 +412,22 @@ class Maintenance:
         now = time.monotonic()
         was_busy = self._has_retry_work
         with self._in_flight_lock as in_flight:
-            room = in_flight.count_keys_to_lease()
+            capacity = in_flight.count_keys_to_lease()
             self._has_retry_work = bool(in_flight.leases())
-        # A version that closes a gap makes a key due without a word to this thread.
+        # A version that closes a gap makes a waiting key due without notifying this thread.
         has_gaps = config.consumer.sequenced and self._lease_at < math.inf
         must_plan = self._must_plan_job()
         if not (was_busy or has_gaps or must_plan or now >= self._lease_at):
             return
-        if was_busy or now >= self._lease_at:  # until the next poll knows better
+        if was_busy or now >= self._lease_at:  # an estimate, until the next poll gives the real time
             self._lease_at = min(now + _IDLE_S, self._lease_at if self._lease_at > now else math.inf)
-        if room <= 0:
+        if capacity <= 0:
             return
         if must_plan:
             is_recorded = plan(config, self._connection, started_s=self._started_s)
             self._plan_at = now + (_RECORD_SCHEDULE_S if is_recorded else _IDLE_S)
         due = self._execute_without_transaction(
-            self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=room, claim_s=config.claim_s)
+            self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=capacity, claim_s=config.claim_s)
         )
         self._has_retry_work = self._has_retry_work or bool(due)
         with self._in_flight_lock as in_flight:
@@ -427,7 +443,8 @@ class Maintenance:
         return not is_held and schedule.after(news.planned_s) <= self.shared.host.clock.now_s()
 
     def _pause_if_too_much_parked(self) -> None:
-        """Pauses the consumer while its parked messages reach the limit. They are still retried, which makes room again."""
+        """Pauses the consumer while its parked messages are at the limit. They are still retried, which frees capacity
+        again."""
         began = time.monotonic()
         parked = self._execute_without_transaction(self._inbox.measure(self.number, self._parking_limit.messages))
         full = self._lines.is_full or self._parking_limit.is_full(parked.messages, parked.bytes, was_full=parked.full)
@@ -437,11 +454,11 @@ class Maintenance:
             self._is_parking_full = full
             with self._in_flight_lock as in_flight:
                 in_flight.pause("full", full)
-            told: dict[str, Any] = {"consumer": self.shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
+            fields: dict[str, Any] = {"consumer": self.shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
             if full:
-                _log.warning("too_much_parked", **told, effect="its partitions are paused until there is room")
+                _log.warning("too_much_parked", **fields, effect="its partitions are paused until there is room")
             else:
-                _log.info("room_for_parked", **told)
+                _log.info("room_for_parked", **fields)
         ended = time.monotonic()
         self._must_measure_parked = False
         self._measure_at = ended + max(_REPORT_S, _MEASURE_SHARE * (ended - began))

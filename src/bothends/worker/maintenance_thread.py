@@ -1,7 +1,7 @@
-"""Does the regular work of all consumers of a process in the database, on one thread.
+"""Does the periodic database work of all consumers of a process, on one thread.
 
-Every second it *polls* all consumers: one statement reads the state of each, and others write the reports and counts of all.
-A consumer's own round (``maintenance.py``) sends statements only if that poll, or its worker, gives cause.
+Every second the thread *polls* all consumers: one statement reads the state of each, and others write the reports and counts of
+all. A consumer's own round (``maintenance.py``) sends statements only if that poll, or its worker, shows a need.
 """
 
 from __future__ import annotations
@@ -32,37 +32,47 @@ _LAST_ANSWER_S = 0.5
 
 
 class MaintenanceThread:
-    """The maintenance thread. It also starts and ends the host's other threads, which all last from the first worker that
-    joins until the last one has left. A *member* is the ``Maintenance`` of one worker. Fields are the maintenance thread's
-    own, unless they say otherwise."""
+    """The thread that does the periodic database work of all consumers of a host. It also starts and ends the heartbeat and
+    redrive threads. It runs from when the first worker joins until the last one has left.
+
+    A *member* is the ``ConsumerMaintenance`` of one worker. Only the maintenance thread uses the attributes, unless they say
+    otherwise.
+    """
 
     def __init__(self, host: HostState, first: Maintenance) -> None:
         self._host = host
         self._store = host.store
         self.members: tuple[Maintenance, ...] = (first,)
-        """Replaced under the host's lock; any thread may read it. It stays empty once it is."""
+        """The workers that this thread serves. Replaced under the host's lock, and any thread may read it. Once empty, it stays
+        empty."""
         self._next_poll_at = self._compare_applications_at = self._busy_until = 0.0
         self._ended = threading.Event()
         """Ends the heartbeat and redrive threads."""
         self._connection = host.connections.borrower(Rank.PROMPT, self._may_wait_for_database)
-        self._heartbeat = Heartbeat(host, lambda: [one.shared for one in self.members if not one.is_leaving], self._ended)
+        self._heartbeat = Heartbeat(
+            host, lambda: [member.shared for member in self.members if not member.is_leaving], self._ended
+        )
         self._redrive_thread: threading.Thread | None = None
         self.thread = threading.Thread(target=self._run, name="bothends-chores", daemon=True, **empty_context())
 
     def start(self) -> None:
-        if self._store.dialect.has_server:  # only a server's silence can be told from a handler's lock on the file
+        # Pauses are detected only with a database server. With SQLite, a missing answer cannot be distinguished from a handler
+        # that has locked the file.
+        if self._store.dialect.has_server:
             self._host.connections.lease_s = self._host.longest_lease_s
             self._host.clock.start()
         self._heartbeat.thread.start()
         self.thread.start()
 
     def add_member(self, member: Maintenance) -> bool:
-        """Returns False if the threads have ended. Must be called under the host's lock."""
-        self.members += (member,) if self.members else ()
+        """Adds a worker to those that this thread serves. Returns False if the thread has already ended. Must be called under
+        the host's lock."""
+        if self.members:
+            self.members += (member,)
         return bool(self.members)
 
     def _may_wait_for_database(self, waited_s: float) -> bool:
-        return waited_s < (_LAST_ANSWER_S if all(one.is_leaving for one in self.members) else ANSWER_S)
+        return waited_s < (_LAST_ANSWER_S if all(member.is_leaving for member in self.members) else ANSWER_S)
 
     def _run(self) -> None:
         try:
@@ -76,7 +86,8 @@ class MaintenanceThread:
                 member.shared.fail(error)
                 member.has_left.set()
         finally:
-            while self._host.withheld_keys:  # they need the heartbeat until their threads end, or the process
+            # Keys that stuck threads hold need the heartbeat until those threads end, or the process does.
+            while self._host.withheld_keys:
                 time.sleep(_LAST_ANSWER_S)
             self._ended.set()
             for thread in filter(None, (self._heartbeat.thread, self._redrive_thread)):
@@ -84,21 +95,22 @@ class MaintenanceThread:
 
     def _advance_all_members(self, members: Sequence[Maintenance]) -> None:
         self._host.woken.clear()
-        is_stopping = any(one.is_leaving for one in members)
+        is_stopping = any(member.is_leaving for member in members)
         for member in members:
-            if time.monotonic() >= self._next_poll_at:  # between rounds, so that many slow ones do not delay it
+            # Check between the rounds, so that many slow rounds do not delay the poll.
+            if time.monotonic() >= self._next_poll_at:
                 self._poll_consumers(self.members)
             now = time.monotonic()
             self._host.connections.is_busy = is_stopping or now < self._busy_until
             if member.is_leaving:
                 member.leave(self._connection)
                 with self._host.lock:
-                    self.members = tuple(one for one in self.members if one is not member)
+                    self.members = tuple(other for other in self.members if other is not member)
                 member.has_left.set()
             elif member.is_due(now):
                 member.do_round(self._connection)
         if members is self.members:
-            self._host.woken.wait(max(0.0, min(self._next_poll_at, *[one.due_at for one in members]) - time.monotonic()))
+            self._host.woken.wait(max(0.0, min(self._next_poll_at, *[member.due_at for member in members]) - time.monotonic()))
 
     def _poll_consumers(self, members: Sequence[Maintenance]) -> None:
         began = time.monotonic()
@@ -118,14 +130,14 @@ class MaintenanceThread:
             self._next_poll_at = max(began + pause_s, time.monotonic() + pause_s / 2)
 
     def _read_news(self, members: Sequence[Maintenance]) -> None:
-        look = run(self._store.hosts.look({one.number for one in members}), self._connection)
+        state = run(self._store.hosts.look({member.number for member in members}), self._connection)
         self._host.clock.note_answer()
-        if look.now_s is not None:
-            self._host.clock.set(look.now_s)
+        if state.now_s is not None:
+            self._host.clock.set(state.now_s)
         for member in members:
-            if member.apply_poll_result(look.news.get(member.number)):
+            if member.apply_poll_result(state.news.get(member.number)):
                 self._busy_until = time.monotonic() + _BUSY_S
-        if look.redrive_due and not (self._redrive_thread and self._redrive_thread.is_alive()):
+        if state.redrive_due and not (self._redrive_thread and self._redrive_thread.is_alive()):
             execute = partial(execute_redrive_jobs, self._store.admin, self._host.connect, self._ended)
             thread = threading.Thread(target=execute, name="bothends-redrive", daemon=True, **empty_context())
             thread.start()
@@ -135,21 +147,21 @@ class MaintenanceThread:
         """Writes the reports of all consumers together. Each consumer's own round writes what these statements leave out."""
         hosts = self._store.hosts
         now = time.monotonic()
-        if any(one.owes_report for one in members):
-            stored = run(hosts.report([report for one in members if (report := one.pending_report())]), self._connection)
+        if any(member.owes_report for member in members):
+            stored = run(hosts.report([report for member in members if (report := member.pending_report())]), self._connection)
             for member in members:
                 if member.number in stored:
                     member.mark_reported()
-        if any(now >= one.counts_due_at for one in members):
-            counts = {one: taken for one in members if (taken := one.take_counts(now))}
+        if any(now >= member.counts_due_at for member in members):
+            counts = {member: taken for member in members if (taken := member.take_counts(now))}
             stored = run(hosts.add_counts(list(counts.values()), int(self._host.clock.now_s() // 3600)), self._connection)
             for member in counts:
                 if member.number in stored:
                     member.owed_counts = None
         if now >= self._compare_applications_at:
-            known = [one for one in members if one.applications and not one.is_leaving]
-            names = {one.number: one.application for one in known}
-            found = run(hosts.works_for(names, process_name()), self._connection) if known else {}
+            known = [member for member in members if member.applications and not member.is_leaving]
+            names = {member.number: member.application for member in known}
+            applications = run(hosts.works_for(names, process_name()), self._connection) if known else {}
             for member in known:
-                member.compare_applications(found.get(member.number, []))
+                member.compare_applications(applications.get(member.number, []))
             self._compare_applications_at = now + _APPLICATIONS_S

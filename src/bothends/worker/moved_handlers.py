@@ -16,7 +16,8 @@ from bothends.stores.steps import Steps
 __all__ = ["check_moves", "declared_as", "handler_names"]
 
 _RECENT_S = 7 * 86_400.0
-"""Seconds for which a handler whose name is not recorded counts as the same one."""
+"""A handler whose function name was not recorded is assumed to be the same handler if it had a message within this many
+seconds."""
 
 
 def handler_names(consumer: Consumer) -> list[str]:
@@ -33,17 +34,20 @@ def check_moves(
     services: Collection[str] | None,
     has_backlog: Callable[[str], bool] | None,
 ) -> Steps[None]:
-    """Raises ConfigError if the consumer would begin to read a topic with messages that its handlers have had in another
-    consumer. ``own`` is its row, and ``has_backlog`` tells if it would read anything in a topic;
-    None stands for a broker with queues."""
+    """Raises ConfigError if the consumer would start reading a topic whose messages one of its handlers has already handled in
+    another consumer.
+
+    ``own`` is the consumer's row. ``has_backlog`` returns whether the consumer would read any existing record of a topic, and
+    is None for a broker with queues.
+    """
     topics = yield from _find_new_topics_with_history(admin, consumer, own)
-    ours = {consumer.service.name, *(services or ())}
+    service_names = {consumer.service.name, *(services or ())}
     for other in recorded if topics else ():
-        if (own is not None and other.id == own.id) or not other.handled or other.service not in ours:
+        if (own is not None and other.id == own.id) or not other.handled or other.service not in service_names:
             continue
         shared = topics.intersection((*other.topics, *(yield from reading_history(admin, other.id)).topics))
         for handler in consumer.handlers.values() if shared else ():
-            for topic in sorted(one for one in shared if consumer.declared_topics is not None or one == handler.event.topic):
+            for topic in sorted(name for name in shared if consumer.declared_topics is not None or name == handler.event.topic):
                 age_s = yield from _seconds_since_handled_by_other(admin, consumer, prefix, handler, other, topic)
                 if age_s is None or (
                     own is not None and (yield from _seconds_since_start_or_reset(admin, own, handler, topic)) < age_s
@@ -75,7 +79,7 @@ def _seconds_since_handled_by_other(
     if handler.event.command:  # by default its topic has its name; a worker that is killed may not have reported the type
         return math.inf if age_s is None and type_ == topic else age_s
     today = declared_as(consumer.service, prefix, other)
-    if age_s is None or other.service != consumer.service.name or any(type_ in one.handlers for one in today):
+    if age_s is None or other.service != consumer.service.name or any(type_ in declared.handlers for declared in today):
         return None
     names = (yield from functions_of(admin, other.id)).get(type_)
     is_same = name_of(handler.function) in names if names else bool(today) and age_s < _RECENT_S
@@ -83,21 +87,25 @@ def _seconds_since_handled_by_other(
 
 
 def _seconds_since_start_or_reset(admin: AdminSteps, own: Recorded, handler: Handler, topic: str) -> Steps[float]:
-    """Returns the seconds since the consumer last began with a handler of this type, or since an operator set its position in
-    the topic (inf: never). What another consumer had before that is no reason to refuse."""
+    """Returns the seconds since the consumer last started with a handler for this type, or since an operator set its position
+    in the topic (inf: never). Messages that another consumer handled before then are no reason to refuse."""
     ages_s = yield from reset_ages_s(admin, own.name, topic)
     return min([math.inf, *ages_s, *(yield from functions_of(admin, own.id)).get(handler.event.type, {}).values()])
 
 
 def declared_as(service: Service, prefix: str, row: Recorded) -> list[Consumer]:
-    """Returns the consumer of today's code that goes on with this row, or none."""
+    """Returns the consumers in the current code that continue this row of the table ``consumers``, by name or by alias. The
+    list is empty if there is none."""
     return [
-        one for one in service.consumers.values() if not row.names.isdisjoint((prefix + one.name, *one.former_names(prefix)))
+        consumer
+        for consumer in service.consumers.values()
+        if not row.names.isdisjoint((prefix + consumer.name, *consumer.former_names(prefix)))
     ]
 
 
 def _find_new_topics_with_history(admin: AdminSteps, consumer: Consumer, own: Recorded | None) -> Steps[set[str]]:
-    """Returns the topics that are new to the consumer, unless it was told where to begin. A queue has no past."""
+    """Returns the topics that are new to the consumer, and whose old messages it would read. Leaves out queues, which keep no
+    history, and topics for which the consumer was given a starting point."""
     topics = {topic for topic in consumer.topics if queue_of(topic) is None}
     if own is None:
         return topics if consumer.start == "earliest" else set()
@@ -105,7 +113,8 @@ def _find_new_topics_with_history(admin: AdminSteps, consumer: Consumer, own: Re
     if not topics:
         return topics
     start, before = yield from reading_history(admin, own.id)
-    return topics.intersection(before) if start == "latest" else topics  # an old position counts more than the start
+    # A position from an earlier subscription takes precedence over ``start``.
+    return topics.intersection(before) if start == "latest" else topics
 
 
 def _moved_handler_error(name: str, type_: str, other: str, topic: str, *, has_run: bool) -> ConfigError:

@@ -19,19 +19,21 @@ _PROCESSED, _PARKED, _DEAD = Outcome.PROCESSED.value, Outcome.PARKED.value, Outc
 
 
 class OutcomeCounts:
-    """Part of ``InFlight``, and so under its lock."""
+    """Counts message outcomes for the consumer's statistics. It is part of ``InFlightTracker``, and guarded by the same
+    lock."""
 
     def __init__(self) -> None:
         self._processed: int | None = None
         self._numbers = {"handled": 0, "copies": 0, "redelivered": 0}
         self._types: dict[Seen, set[str]] = {}
         self._first_new_message_in: dict[Partition, tuple[int, int]] = {}
-        """The assignment in which a partition last had a message that was not a duplicate, and the offset of the first."""
+        """For each partition, the latest assignment in which it had a message that was not a duplicate, and the offset of the
+        first such message."""
         self._moved_for_long_runs: set[Partition] = set()
 
     def note_assigned(self, partitions: Sequence[Partition], *, for_long_runs: bool) -> None:
-        """A partition that moves because a worker is busy is read again from the long run's message on. That is no sign of
-        trouble, so its redeliveries are not counted."""
+        """Records whether these partitions were reassigned because a worker is busy with long runs. Such a partition is read
+        again from the long run's message on. That indicates no problem, so its redeliveries are not counted."""
         self._moved_for_long_runs.difference_update(partitions)
         self._moved_for_long_runs.update(partitions if for_long_runs else ())
 
@@ -41,9 +43,9 @@ class OutcomeCounts:
         self._numbers["handled"] += processed + counts.get(_PARKED, 0) + counts.get(_DEAD, 0)
 
     def add_duplicates(self, items: Sequence[Item], duplicates: Sequence[bool]) -> None:
-        """Counts duplicates by their cause. Right after an assignment a duplicate is a redelivery, since its position was
-        not stored. So is one that was held back while later messages ran. Behind a new message, a duplicate is a second copy
-        in the topic."""
+        """Counts duplicates by their cause. Right after an assignment, a duplicate is a redelivery, because its position had
+        not been stored. So is a duplicate that was held back while later messages ran. A duplicate that follows a new message
+        is a second copy in the topic."""
         for item, duplicate in zip(items, duplicates, strict=True):
             first = self._first_new_message_in.get(item.partition)
             had_new_message = first is not None and first[0] == item.assignment and first[1] <= item.record.origin.offset
@@ -55,13 +57,14 @@ class OutcomeCounts:
                 self._numbers["redelivered"] += 1
 
     def add_types(self, deliveries: Sequence[Delivery]) -> None:
-        """Notes which types of events have come. Any producer may have written them, so they are cut and made printable."""
-        found = {
-            one.message.type: one.handler
-            for one in deliveries
-            if one.message is not None and (one.handler is not None or one.decoded is DecodeResult.IGNORE)
+        """Records which event types have been received or ignored. Any producer may have written the names, so they are
+        truncated and made printable."""
+        handlers = {
+            delivery.message.type: delivery.handler
+            for delivery in deliveries
+            if delivery.message is not None and (delivery.handler is not None or delivery.decoded is DecodeResult.IGNORE)
         }
-        for name, handler in found.items():
+        for name, handler in handlers.items():
             types = self._types.setdefault("ignored" if handler is None else "received", set())
             if len(types) < SEEN_MAX:
                 types.add((name if name.isprintable() else ascii(name))[:TYPE_MAX])

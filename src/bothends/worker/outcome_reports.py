@@ -35,7 +35,8 @@ def report_outcomes(
     counts: Counter[str],
     seconds: float,
 ) -> None:
-    """``counts`` has the number of ``deliveries`` by outcome."""
+    """Reports the outcomes of a work item's messages to the observer, the traces, Sentry and the log. ``counts`` has the number
+    of ``deliveries`` by outcome."""
     group = shared.group
     if counts:
         shared.observe(Delivered(group, dict(counts), seconds, deliveries))
@@ -43,8 +44,8 @@ def report_outcomes(
         trace_outcomes(spans, group, deliveries)
     if (reporting := sentry.active()) is not None:
         report_dead(reporting, group, deliveries)
-    for parted, error in transaction.blame.failed_batch_calls:
-        shared.observe(failed_together(group, parted, error))
+    for call_deliveries, error in transaction.blame.failed_batch_calls:
+        shared.observe(failed_together(group, call_deliveries, error))
     for delivery in deliveries:
         if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
             with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
@@ -71,7 +72,7 @@ def log_discarded_runs(shared: SharedState, transaction: HandlerTransaction) -> 
 
 
 def _log_missed_on_dead(group: str, delivery: Delivery) -> None:
-    """Logs that a dead letter was stored without the work of its ``on_dead`` function."""
+    """Logs a dead letter whose ``on_dead`` function has failed or was skipped."""
     report = None if delivery.on_dead is None else delivery.on_dead.report
     if report is None or report["state"] not in ("failed", "skipped"):
         return

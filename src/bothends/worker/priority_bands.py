@@ -1,4 +1,5 @@
-"""Chooses what runs next for a consumer whose topics are bands of priority. Band 0 is the highest."""
+"""Chooses what runs next for a consumer that has one topic per priority. Each such topic is a *band*, and band 0 is the
+highest."""
 
 from __future__ import annotations
 
@@ -14,19 +15,21 @@ from bothends.worker.work import Item, Work
 __all__ = ["PASSES", "BandedDispatcher"]
 
 PASSES = 9
-"""Batches of a higher band that go before one of a lower band."""
+"""The number of batches of a higher band that may go first before a lower band gets one."""
 _COOLDOWN_MAX_S = 3600.0
 
 
 class BandedDispatcher:
-    """Stands in for a ``Dispatcher``, and has one for the records of each band. A key includes its topic, so no order
-    reaches from one band into another.
+    """A replacement for ``KeyOrderDispatcher`` that serves several priorities (bands), with one dispatcher for each. A key
+    includes its topic, so there is no ordering between bands.
 
-    The highest band that has a record ready goes first. A topic has a retention, so a lower one gets a *turn* now and then: at
-    most every tenth batch, on one thread, and for a tenth of the time of all threads.
+    The highest band with a ready record goes first. Topics have a limited retention, so a lower band gets a *turn* now and
+    then: at most every tenth batch, on one thread, and for a tenth of the time of all threads.
 
-    Retries go before records of their own and of lower bands, as without bands. Against records of a higher band they get
-    one thread, and every second batch at most. They cannot wait for these: their leases leave no room for urgent retries."""
+    Retries go before the records of their own and of lower bands, as they do without bands. While a higher band has records,
+    retries get one thread and at most every second batch. They cannot simply wait for those records, because their leases would
+    leave no capacity for urgent retries.
+    """
 
     def __init__(self, topics: Sequence[str], threads: int) -> None:
         self.topics = tuple(topics)
@@ -34,7 +37,7 @@ class BandedDispatcher:
         self._band_by_topic = {topic: band for band, topic in enumerate(topics)}
         self._bands = [Dispatcher() for _ in topics]
         self._cooldown_factor = max(0.0, (PASSES + 1) / threads - 1)
-        """Seconds without a turn for each second that a band's latest batch has taken."""
+        """The seconds that a band goes without a turn for each second that its latest batch took."""
         self._cooldown_until_s = [0.0] * len(topics)
         self._passes = [[0] * band for band in range(len(topics))]
         """For each band, how often each higher one has gone first while it has waited."""
@@ -58,8 +61,8 @@ class BandedDispatcher:
         return [item for band in self._bands for item in islice(band, 1)]
 
     def add(self, items: Sequence[Item]) -> None:
-        for topic, run in groupby(items, lambda item: item.partition.topic):
-            self._bands[self._band_by_topic[topic]].add(list(run))
+        for topic, band_items in groupby(items, lambda item: item.partition.topic):
+            self._bands[self._band_by_topic[topic]].add(list(band_items))
 
     def drop(self, gone: Callable[[Item], bool]) -> None:
         for band in self._bands:
@@ -100,7 +103,7 @@ class BandedDispatcher:
         return self._passes[band][first] >= PASSES and not self._bands[band].running and now_s >= self._cooldown_until_s[band]
 
     def note_work_time(self, work: Work, began_s: float, now_s: float) -> None:
-        """Notes how long a work has taken."""
+        """Starts the cooldown of a work item's band, in proportion to how long the work item took."""
         if work.items:
             band = self._band_by_topic[work.items[0].partition.topic]
             self._cooldown_until_s[band] = now_s + min(_COOLDOWN_MAX_S, self._cooldown_factor * (now_s - began_s))
@@ -109,7 +112,8 @@ class BandedDispatcher:
         return any(self._find_runnable_leases()) or bool(self._find_ready_bands())
 
     def count_ready_keys(self, most: int, bands: int | None = None) -> int:
-        """Counts only the highest ``bands``, if given."""
+        """Returns how many threads could start on the waiting records, up to ``most``. If ``bands`` is given, only that many of
+        the highest bands count."""
         return min(most, sum(band.count_ready_keys(most) for band in self._bands[:bands]))
 
     def peek_next_records(self, most: int) -> list[Item]:
@@ -147,12 +151,14 @@ class BandedDispatcher:
         return (lease for lease in self.leases if self._bands[self._band_of_lease(lease)].is_free(lease))
 
     def _band_of_lease(self, lease: Lease) -> int:
-        """A message may have been parked from a topic that the consumer no longer reads."""
+        """Returns the band of a leased key. A key that was parked from a topic that the consumer no longer reads gets the
+        middle band."""
         return self._band_by_topic.get(lease.key.topic, len(self._bands) // 2)
 
     def _dispatcher_of_work(self, work: Work) -> Dispatcher:
         return self._dispatcher_of_records(work.items) if work.lease is None else self._bands[self._band_of_lease(work.lease)]
 
     def _dispatcher_of_records(self, items: Sequence[Item]) -> Dispatcher:
-        """The records of a work are of one band. It may have none left."""
+        """Returns the dispatcher for a work item's records, which all belong to one band. If no records are left, returns the
+        first dispatcher."""
         return self._bands[self._band_by_topic[items[0].partition.topic] if items else 0]

@@ -1,8 +1,8 @@
-"""Prefetch: decides how many messages a worker takes from queues.
+"""Decides how many messages a worker takes from queues in advance.
 
-A queue counts each taking as a delivery, and may move a message out after a few, even if it never ran. What one worker has
-taken is also hidden from all others. So a worker takes one message for each free thread, and as many more as it has just run
-quickly.
+A queue counts each fetch as a delivery, and may move a message out after a few deliveries, even if it never ran. A fetched
+message is also hidden from all other workers. So a worker takes one message for each free thread, plus as many as it has just
+handled quickly.
 """
 
 from __future__ import annotations
@@ -15,14 +15,16 @@ __all__ = ["ANSWER_S", "SOON_S", "QueuePrefetch"]
 SOON_S = 1.0
 """Seconds of work that a worker takes ahead."""
 ANSWER_S = 5.0
-"""Seconds that a queue may need to hand over a message that waits, with connecting."""
+"""The seconds that a queue may need to deliver a waiting message, including the time to connect."""
 _FRESH_S = 30.0
-"""Age in seconds above which a message comes from a backlog. It is well below the verifier's patience on queues."""
+"""A message that is older than this many seconds comes from a backlog. The value is well below the time that the verifier waits
+on queues."""
 
 
 class QueuePrefetch:
-    """Counts finished messages, and estimates nothing: after one quick message the next hundred may be slow. Under a backlog
-    the count doubles with each request. Times are seconds of one monotonic clock."""
+    """Decides how many messages to prefetch from a queue, by counting those that were recently handled quickly. It does not
+    extrapolate, because after one quick message the next hundred may be slow. Under a backlog the count doubles with each
+    request. Times are seconds of one monotonic clock."""
 
     def __init__(self, soon_s: float) -> None:
         self.soon_s = soon_s
@@ -39,12 +41,12 @@ class QueuePrefetch:
         self._had_backlog = age_s > _FRESH_S
 
     def expects_more(self, now_s: float) -> bool:
-        """Returns whether an empty poll may only mean that the next message of a backlog is on its way. Quick handlers
-        take ahead, and leave no such gaps."""
+        """Returns whether an empty poll may only mean that the next message of a backlog is still on its way. That happens only
+        with slow handlers, because quick ones prefetch."""
         return self._had_backlog and now_s < self._slow_ended_s + ANSWER_S
 
     def time_to_finish_taken_s(self) -> float:
-        """Returns the time within which the messages that were taken should have begun. 0 if handlers are slow."""
+        """Returns the seconds within which the prefetched messages should have begun to run. Returns 0 if handlers are slow."""
         return 2 * self.soon_s if self.is_quick else 0.0
 
     def note_batch(self, messages: int, began_s: float, now_s: float) -> None:

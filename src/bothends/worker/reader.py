@@ -1,7 +1,7 @@
-"""The reader is one thread that polls for all consumers of a host where the database is the broker, with one statement.
+"""The reader is one thread that polls for all consumers of a host with a single statement, if the database is the broker.
 
-Nothing on it may wait for one consumer. So a worker leaves the reader for a thread of its own whenever it must join its
-group, give up partitions, meet an error or stop, and comes back afterwards. Jobs have a reader that polls nothing.
+Nothing on this thread may wait for one consumer. So a worker moves to a thread of its own whenever it must join its group, give
+up partitions, handle an error or stop, and returns afterwards. Scheduled jobs use a reader that polls nothing.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ __all__ = ["Reader"]
 
 _CHECK_EVERY_S = 0.1
 _ROUND_EVERY = 5
-"""At every fifth check all workers acknowledge and poll, although they have no news."""
+"""At every fifth check, all workers acknowledge and poll, even if they have not asked for a poll."""
 
 
 class Member(Protocol):
-    """A worker, as the reader sees it."""
+    """The interface of a worker for which the shared poll thread polls."""
 
     needs_poll: bool
     on_wake: Callable[[], None] | None
@@ -44,18 +44,19 @@ class Member(Protocol):
 
 
 class Reader:
-    """Has a thread while it has members."""
+    """Polls the broker for several workers on one thread. The thread runs as long as it has any worker."""
 
     def __init__(self, lock: HostLock, poller: SharedPoller | None) -> None:
         self._lock = lock
         self._poller = poller
         self._members: dict[Member, tuple[LogSubscription | None, Callable[[], None]]] = {}
-        """Is replaced under the lock, so the thread reads it without."""
+        """The subscription and the ``resume`` callback of each worker. The dict is replaced under the lock and never changed,
+        so the thread reads it without the lock."""
         self._is_running = False
         self._woken = threading.Event()
 
     def add(self, member: Member, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
-        """Polls for the member until it needs a thread of its own, and then calls ``resume``."""
+        """Polls for a worker until that worker needs a thread of its own, and then calls ``resume``."""
         member.on_wake = self._wake
         if self._poller is not None and subscription is not None:
             self._poller.watch(subscription, member.request_poll)
@@ -72,8 +73,12 @@ class Reader:
 
     def _run(self) -> None:
         check_at_s, checks = 0.0, 0
+        # The first test needs no lock. The second decides under the lock that the thread ends, so a concurrent ``add`` either
+        # is seen here or starts a new thread.
         while self._members or self._has_members():
             is_woken = self._woken.wait(max(0.0, check_at_s - time.monotonic()))
+            # Clear the event before reading ``needs_poll`` below. A request that arrives in between then wakes the next
+            # iteration instead of being lost.
             self._woken.clear()
             is_round = False
             if not is_woken or time.monotonic() >= check_at_s:
@@ -84,6 +89,8 @@ class Reader:
                 try:
                     self._poll(due)
                 except Exception as error:
+                    # The workers share one statement, so all that took part fail, and return to their own threads to raise the
+                    # error.
                     for member in due:
                         member.fail(error)
                     self._release(due)
@@ -95,11 +102,11 @@ class Reader:
 
     def _poll(self, due: list[Member]) -> None:
         subscriptions = {member: self._members[member][0] for member in due}
-        rooms = {member: member.prepare_poll() for member in due}
-        wanted = {subscription: rooms[member] for member, subscription in subscriptions.items() if subscription is not None}
-        found = {} if self._poller is None else self._poller.poll(wanted)
+        limits = {member: member.prepare_poll() for member in due}
+        wanted = {subscription: limits[member] for member, subscription in subscriptions.items() if subscription is not None}
+        records = {} if self._poller is None else self._poller.poll(wanted)
         for member, subscription in subscriptions.items():
-            member.take_records([] if subscription is None else found.get(subscription, []))
+            member.take_records([] if subscription is None else records.get(subscription, []))
 
     def _release(self, members: Iterable[Member]) -> None:
         for member in members:

@@ -24,16 +24,16 @@ _log = logs.get("worker")
 
 
 def execute_redrive_jobs(admin: AdminSteps, connect: Connect, stopping: threading.Event) -> None:
-    """Gives each due job one batch in turn, until none is left."""
-    mine: dict[int, Iterator[Any]] = {}
+    """Executes the due redrive jobs, one batch of each in turn, until none is left."""
+    jobs: dict[int, Iterator[Any]] = {}
     try:
         with closing(connect(name="bothends redrive")) as connection:
             while not stopping.is_set():
-                for number in run(due(admin), connection)[: _JOBS_MAX - len(mine)]:
+                for number in run(due(admin), connection)[: _JOBS_MAX - len(jobs)]:
                     if in_transaction(connection, partial(take_over, admin, number)):
-                        mine.setdefault(number, follow(connection, admin, number, patience_s=_PATIENCE_S))
-                mine = {number: batches for number, batches in mine.items() if next(batches, None)}
-                if not mine:
+                        jobs.setdefault(number, follow(connection, admin, number, patience_s=_PATIENCE_S))
+                jobs = {number: batches for number, batches in jobs.items() if next(batches, None)}
+                if not jobs:
                     return
     except Exception as error:
         _log.warning("redrive_interrupted", error=error, effect="a worker resumes the redrive job in a few seconds")

@@ -1,6 +1,6 @@
-"""Checks a consumer and records it in its database and at its broker, before its worker reads anything.
+"""Validates a consumer and records it in its database and at its broker, before its worker reads anything.
 
-The poll thread does this, in turns with the process's other workers.
+The poll thread does this, taking turns with the other workers of the process.
 """
 
 from __future__ import annotations
@@ -45,19 +45,23 @@ __all__ = ["Registration", "check_configuration", "claim_group", "register"]
 
 _PING_S = 5.0
 _LOCK_S, _FROZEN_S = 1.0, 30.0
-"""Seconds for which a start waits for a lock, and may stand still with one. The process's other starts wait meanwhile."""
+"""Seconds that a starting worker waits for a lock, and seconds that it may be frozen while it holds one. The process's other
+starting workers wait meanwhile."""
 _log = logs.get("worker")
 
 
 @dataclass(frozen=True)
 class Registration:
+    """What a worker learns from the database when it registers its consumer at the start."""
+
     row: RegisteredConsumer
     database: DatabaseId
     inherited: Inherited | None
     now_s: float
     """The database's time, in Unix seconds."""
     recovered: dict[str, Recovery]
-    """By topic. ``claim_group`` may add to it, before any record is read."""
+    """By topic, the records that are read again because the broker lost the position. ``claim_group`` may add entries before
+    any record is read."""
     former_types: dict[str, float]
     has_open_manifests: bool
 
@@ -98,8 +102,8 @@ def register(
     succeeds: bool = False,
     make_upgrade: MakeUpgrade | None = None,
 ) -> Registration | None:
-    """Finds or makes the consumer's row. Returns None if ``go_on()`` is false while the consumer is taken over from an earlier
-    release."""
+    """Finds or creates the consumer's row in the database, and records its declaration. Returns None if ``go_on()`` returns
+    False while the consumer is being migrated from an earlier release."""
     inbox = store.inbox
     name = prefix + consumer.name
     inherited = None
@@ -109,24 +113,26 @@ def register(
         schema.need(store, connection=connection)
         database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
         find = partial(find_consumer_row, consumer, prefix, database.id, services=services)
-        there = run(recorded(store.admin.table), connection)
-        if any(one.is_copy(database.id) for one in there):
+        rows = run(recorded(store.admin.table), connection)
+        if any(stored.is_copy(database.id) for stored in rows):
             run(store.admin.repair_sequences(), connection)
-        known = find(there)
+        known = find(rows)
         group = name if known is None else known.group_for(name, database.id, adopt=adopt)
         has_backlog = partial(_has_backlog, broker, group) if broker.features.positions else None
-        run(check_moves(store.admin, consumer, prefix, known, there, services, has_backlog), connection)
-        if known is not None and group == known.group:  # a detached copy must be free to leave its original's answers
+        run(check_moves(store.admin, consumer, prefix, known, rows, services, has_backlog), connection)
+        # Skip this for a detached copy of the database. It must be able to leave the reply topic of its original.
+        if known is not None and group == known.group:
             run(check_reply_topic(store.admin, consumer, known), connection)
         if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
-            broker.claim(group, database, adopt=adopt)  # before anything is recorded, since the group may be taken
+            # Claim the group before anything is recorded, because another database may own it.
+            broker.claim(group, database, adopt=adopt)
         if known is not None and make_upgrade is not None:
-            # Before its topics are recorded: until then ``status`` counts the lag of retry topics.
+            # Migrate before the topics are recorded, because ``status`` counts the lag of the old retry topics until then.
             upgrade = make_upgrade(consumer, name, known, store, connection, broker)
             if not all(go_on() for _ in upgrade.steps()):
                 return None
             inherited = upgrade.inherited()
-        periods = HandlerPeriods(store.admin, consumer, prefix, known, there)
+        periods = HandlerPeriods(store.admin, consumer, prefix, known, rows)
         periods.read_broker_positions(broker, group, partial(run, executor=connection))
         connection.begin()
         run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
@@ -166,7 +172,7 @@ def _record_declaration(
         run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
     if consumer.reads_bands:
         run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
-    # A release that knew no manifests may have run it without an inbox.
+    # A release that had no manifests may have run this consumer without an inbox.
     if cannot_verify(consumer) or (row.processed and not run(has_inbox_rows(store.admin, row.id), connection)):
         run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
     if consumer.sequenced:
@@ -181,7 +187,7 @@ def _load_registration(
     database: DatabaseId,
     inherited: Inherited | None,
 ) -> Registration:
-    """Reads what the worker must know of a consumer that is registered, and sends its first report."""
+    """Reads what the worker needs to know about a registered consumer, and writes its first progress report."""
     recovered = run(recoveries(store.admin, row.id), connection)
     former = run(former_types(store.admin, consumer, row.id), connection)
     is_open = run(has_open(store.admin, row.id), connection)
@@ -196,7 +202,7 @@ def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
 def _read_inbox_keep_s(consumer: Consumer, broker: Broker) -> float | None:
     try:
         return keep_of(consumer, broker)
-    except (ConfigError, PublishError) as error:  # a purge fails likewise, and reports it
+    except (ConfigError, PublishError) as error:  # a purge fails in the same way, and reports it
         _log.debug("retention_not_checked", error=error, consumer=consumer.name)
         return None
 
@@ -208,10 +214,12 @@ def claim_group(
     Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
     row = registration.row
     topics = consumer.topics
-    broker.ping(_PING_S)  # a client subscribes to a broker that is away without an error
+    # Ping first, because a client subscribes to an unavailable broker without raising an error.
+    broker.ping(_PING_S)
     broker.claim(row.group, registration.database)
     cluster = broker.cluster_id()
-    if not broker.features.positions:  # the ids of queues are those of one group: a detached copy has others
+    # Queue ids belong to one group, and a detached copy of the database has different ones.
+    if not broker.features.positions:
         cluster = f"{cluster} {row.group}"
     elif row.processed and not row.first:
         lags = broker.lag(row.group, topics)
@@ -231,8 +239,9 @@ def claim_group(
 
 
 def _note_lost_topics(registration: Registration, store: Store, lags: Sequence[Lag], connect: Connect) -> None:
-    """A topic that the consumer has known, and that has no position, is read from its start. It may have been empty until now,
-    or a restore may have taken the position, so its records are treated as old copies."""
+    """Records a recovery for each topic that the consumer has read before, but has no position in. Such a topic is read from
+    its start. It may have been empty until now, or a restore may have removed the position, so its records are treated as old
+    copies."""
     row = registration.row
     placed = {lag.topic for lag in lags if lag.position >= 0}
     if lost := [lag for lag in lags if lag.unread and lag.topic not in placed and lag.topic in row.topic_ids]:

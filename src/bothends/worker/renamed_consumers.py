@@ -1,5 +1,5 @@
-"""Finds the row of the table ``consumers`` that a declared consumer continues. Refuses a new name that would, by mistake,
-start the consumer from the beginning."""
+"""Finds the row of the table ``consumers`` that a declared consumer continues. Refuses a new name that would accidentally make
+the consumer start from the beginning."""
 
 from __future__ import annotations
 
@@ -27,29 +27,29 @@ def find_consumer_row(
     consumer has handled under its old name.
     """
     name = prefix + consumer.name
-    found = by_name(recorded, name, *consumer.former_names(prefix))
-    others = [prefix + one.name for one in consumer.service.consumers.values() if one is not consumer]
-    if found is not None:
-        if taken := sorted(found.names.intersection(others)):
+    row = by_name(recorded, name, *consumer.former_names(prefix))
+    others = [prefix + other.name for other in consumer.service.consumers.values() if other is not consumer]
+    if row is not None:
+        if taken := sorted(row.names.intersection(others)):
             raise ConfigError(
                 f"consumer {name} would share the inbox of {taken[0]}, which was called {name} before, or has that name in its "
                 f"aliases: give {consumer.short_name!r} a name of its own, and let only one consumer have an alias"
             )
-        return found
+        return row
     declared = {name, *others}
-    gone = [one for one in recorded if one.service == consumer.service.name and one.names.isdisjoint(declared)]
-    if moved := next((one for one in gone if one.name.endswith(consumer.name)), None):
+    undeclared = [other for other in recorded if other.service == consumer.service.name and other.names.isdisjoint(declared)]
+    if moved := next((other for other in undeclared if other.name.endswith(consumer.name)), None):
         if moved.is_copy(database) or not moved.topics:
             return moved
         raise _changed_prefix_error(consumer, prefix, moved.name)
-    for one in recorded:
-        if not one.handled or set(one.topics).isdisjoint(consumer.topics):
+    for candidate in recorded:
+        if not candidate.handled or set(candidate.topics).isdisjoint(consumer.topics):
             continue
-        if one in gone:
-            raise _renamed_consumer_error(consumer, name, one.name)
-        namesake = one.name.endswith(f"{one.service}.{consumer.short_name}")
-        if namesake and services is not None and one.service not in services and consumer.start != "latest":
-            raise _renamed_service_error(consumer, name, one.name)
+        if candidate in undeclared:
+            raise _renamed_consumer_error(consumer, name, candidate.name)
+        namesake = candidate.name.endswith(f"{candidate.service}.{consumer.short_name}")
+        if namesake and services is not None and candidate.service not in services and consumer.start != "latest":
+            raise _renamed_service_error(consumer, name, candidate.name)
     return None
 
 

@@ -1,4 +1,5 @@
-"""Refuses a saga that would leave the topic in which its steps are answered. They would time out, and never be undone."""
+"""Refuses to start a saga that would stop reading the topic in which its steps are answered. The steps would time out, and
+never be undone."""
 
 from __future__ import annotations
 
@@ -15,9 +16,10 @@ __all__ = ["check_reply_topic"]
 
 
 def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: Recorded) -> Steps[None]:
-    """Raises ConfigError. ``own`` is the consumer's row before this start."""
-    left = [topic for topic in own.topics if is_reply_topic(topic) and topic not in consumer.topics]
-    if not left or consumer.own_topic in own.topics:
+    """Raises ConfigError if a saga has changed its reply topic while it has open instances or a live worker. ``own`` is the
+    consumer's row before this start."""
+    dropped = [topic for topic in own.topics if is_reply_topic(topic) and topic not in consumer.topics]
+    if not dropped or consumer.own_topic in own.topics:
         return
     if count := (yield from count_open(admin, own.id)):
         why = amount(count, "open instance")
@@ -26,6 +28,6 @@ def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: Recorded) -> S
     else:
         return
     raise ConfigError(
-        f"saga {consumer.name} has {why}, whose answers nobody would read; declare it with replies={left[0]!r}. To change "
+        f"saga {consumer.name} has {why}, whose answers nobody would read; declare it with replies={dropped[0]!r}. To change "
         f"that, wait until `bothends sagas list` shows none, and stop its workers for {WORKER_GONE_S:.0f} seconds"
     )

@@ -1,4 +1,4 @@
-"""Contains what the threads share of one worker."""
+"""Defines the state that the threads of one worker share."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ __all__ = ["SharedState"]
 
 @dataclass(eq=False, slots=True)
 class SharedState:
+    """The state that the poll, handler, clock and maintenance threads share for one consumer's worker."""
+
     config: ConsumerConfig
-    """Frozen, but for ``suspects`` (the maintenance thread loads them, handler threads settle them) and ``pace`` (estimates of
-    the handler threads; a lost update does no harm)."""
+    """Immutable, except for ``suspects`` (the maintenance thread loads them, and handler threads settle them) and
+    ``batch_sizer`` (estimates by the handler threads, where a lost update does no harm)."""
     group: str
     """The consumer's full name, as log lines have it."""
     in_flight_lock: InFlightLock
@@ -29,25 +31,29 @@ class SharedState:
     """Executes coroutine handlers."""
     resources: object
     observe: Callable[[object], None]
-    """Gets the records of ``events.py``, from handler threads."""
+    """Receives the notifications of ``events.py``. Called from handler threads."""
     host: HostState
     wake: threading.Event = field(default_factory=threading.Event)
     deadlocks: DeadlockRate = field(default_factory=DeadlockRate)
     error: BaseException | None = None
 
     def fail(self, error: BaseException) -> None:
-        """Ends the worker, whose poll thread raises the first error. Threads that serve other workers too can then go on."""
+        """Records a fatal error, which the worker's poll thread then raises. Only the first error is kept. The calling thread,
+        which may serve other workers too, can continue."""
         self.error = self.error or error
 
     def wake_maintenance(self) -> None:
-        """Any thread may call this when messages were parked or partitions assigned."""
+        """Requests a maintenance round for this consumer. Any thread may call this after messages were parked or partitions
+        were assigned."""
         self.wake.set()
         self.host.woken.set()
 
     def has_own_thread(self) -> bool:
-        """A consumer that runs one plain handler at a time keeps its thread, since it may use objects that are bound to one."""
+        """Returns whether the consumer has a dedicated handler thread. That is so if it runs one synchronous handler at a time,
+        because such a handler may use objects that are bound to a thread."""
         return self.in_flight_lock.in_flight.slot_count == 1 and not self.config.consumer.is_async
 
     def has_own_connection(self) -> bool:
-        """On SQLite that thread borrows no connection, so that functions which a handler has registered on it stay there."""
+        """Returns whether the consumer's dedicated thread keeps a connection instead of borrowing one. That is so on SQLite, so
+        that functions that a handler has registered on the connection stay available."""
         return not self.config.store.dialect.has_server and self.has_own_thread()

@@ -1,7 +1,8 @@
-"""A *slot* processes one work of ``InFlight`` at a time: it makes a batch, executes it until it is done or given back, and
-settles it. No other slot gets messages of its keys meanwhile, so a key runs in order while other keys run beside it.
+"""A *slot* processes one work item of ``InFlightTracker`` at a time: it builds a batch, executes it until it is done or given
+back, and settles it. No other slot gets messages of the same keys meanwhile, so each key runs in order while different keys run
+concurrently.
 
-What has to wait is yielded. ``slots.py`` does it on a pool thread, ``tasks.py`` on an event loop.
+Everything that has to wait is yielded. ``slots.py`` executes it on a pool thread, and ``tasks.py`` on an event loop.
 """
 
 from __future__ import annotations
@@ -44,13 +45,15 @@ T = TypeVar("T")
 _CHECK_EVERY_S = 0.2
 _DATABASE_AGAIN = Backoff(0.05, 1.0)
 _SHRINK, _GROW = 0.7, 1.02
-"""Factors for the size of a slot's next batch: after a batch that met a lock, and after one that did not. So the size
-stays the same if one batch of twenty meets a lock.
+"""Factors for the size of a slot's next batch: after a batch that ran into a lock, and after one that did not. The size stays
+constant if one batch in twenty runs into a lock.
 
-Smaller batches cost more COMMITs; larger ones run more messages again. Four workers on 1,000 rows were fastest at 24.
+Smaller batches cost more COMMITs, and larger ones repeat more messages after a rollback. Four workers on 1,000 rows were
+fastest with a size of 24.
 """
 _AHEAD_STEP, _AHEAD_BYTES = 20, 8_192
-"""Envelopes to decode before checking for the database's answer again; bytes above which a record is not read ahead."""
+"""The number of envelopes to decode before checking for the database's answer again, and the size in bytes above which a record
+is not decoded ahead."""
 _OUTAGES = frozenset({StoreFault.CONTENTION, StoreFault.UNAVAILABLE})
 _SUCCESSES = frozenset({Outcome.PROCESSED, Outcome.DUPLICATE, Outcome.IGNORED})
 """Outcomes whose report runs no user code."""
@@ -58,18 +61,19 @@ _log = logs.get("worker")
 
 
 class Wait(NamedTuple):
-    """Gives up the slot's loan, and waits for so long, or until the slot is woken. What follows runs on a thread, and may
-    block."""
+    """Yielded by a slot to return its borrowed connection and sleep for ``seconds``, or until the slot is woken. The code after
+    it runs on a thread, not on the event loop, and may therefore block."""
 
     seconds: float = 0.0
 
 
 Waits: TypeAlias = "Generator[Commands[None] | Wait, None, T]"
-"""Yields commands for the slot's runner, and pauses. The runner's error is thrown in."""
+"""A generator that yields commands for the slot's runner, and waits. An error of the runner is thrown into it."""
 
 
 class Slot:
-    """Is used by one thread or task at a time."""
+    """One unit of a consumer's concurrency: processes one work item (a batch of records, or a key to retry) at a time. Only one
+    thread or asyncio task uses it at a time."""
 
     def __init__(self, shared: SharedState, index: int) -> None:
         config = shared.config
@@ -77,12 +81,12 @@ class Slot:
         self._in_flight_lock = shared.in_flight_lock
         self._config = config
         self.cpu_s = 0.0
-        """The processor time of its work, which whoever runs the work adds up."""
+        """The CPU time of the current work item. Whoever runs the work item adds it up."""
         self.thread_id = 0
-        """The thread that runs its synchronous handlers."""
+        """The id of the thread that runs the slot's synchronous handlers."""
         self._woken = asyncio.Event() if config.consumer.is_async else threading.Event()
         self._result: tuple[Work, Sequence[Delivery], Counter[str]] | None = None
-        """The work that has ended and is not yet settled, with its messages and their number by outcome."""
+        """The finished work item that is not settled yet, with its messages and their number by outcome."""
         self._abandoned_session: Session | None = None
         """The session of an abandoned thread, until it is ended."""
         self._batch_size = float(config.consumer.batch_max)
@@ -94,8 +98,8 @@ class Slot:
         self._outage_reporter = f"{shared.group} {index}"
         self.permit = SlotPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
         self.borrower = ConnectionBorrower(shared, self.permit)
-        kind = AsyncRunner if config.consumer.is_async else Runner
-        self.runner: Runner | AsyncRunner = kind(
+        runner_class = AsyncRunner if config.consumer.is_async else Runner
+        self.runner: Runner | AsyncRunner = runner_class(
             config,
             group=shared.group,
             resources=shared.resources,
@@ -105,44 +109,52 @@ class Slot:
 
     @property
     def batch_size(self) -> int:
-        """The most records of its next work."""
+        """The maximum number of records in the slot's next work item."""
         return 1 if self._config.consumer.at_most_once else max(1, int(self._batch_size))
 
     def connect(self) -> Waits[None]:
-        """Opens a connection while the worker joins its group; else the first message would wait for it."""
+        """Opens a connection while the worker is joining its group, so that the first message need not wait for one."""
         yield from self._execute_ignoring_errors(_only_connect())
 
     def process_work(self, work: Work) -> Waits[None]:
+        """Handles a work item: builds its batch, or the retry of its key, and executes it."""
         self.permit.set_work(work)
         transaction = (yield from self._build_batch(work)) if work.lease is None else KeyRetry(self._config, work.lease)
         work.transaction = transaction
         if work.items or work.lease is not None:
             yield from self._execute_with_retries(work, transaction)
-        else:  # all of its messages wait for earlier runs
+        # Every message is claimed by an earlier run and was requeued, so there is nothing to execute.
+        else:
             self._result = work, (), Counter()
 
     def take_over_timed_out_work(self, timed_out: TimedOut, thread: LateThread) -> Waits[None]:
-        """Goes on where the abandoned thread was. The transaction decides whether a message is charged."""
+        """Continues a work item whose thread was abandoned after a timeout. The transaction decides whether the timeout counts
+        as a message's failed attempt."""
         work = self.permit.work = timed_out.work
         self._abandoned_session = timed_out.session
         assert work.transaction is not None
-        if thread.is_awaited() and timed_out.session is not None:  # its locks are not kept meanwhile
+        # The wait below may take seconds. End the old session first, so that its locks are not held meanwhile.
+        if thread.is_awaited() and timed_out.session is not None:
             yield from self._execute_ignoring_errors(self._end_abandoned_session(timed_out.session))
-        while thread.is_awaited() and self.permit.may_commit():  # its start marker or lease keeps other workers away
+        # A run without a transaction must not overlap its retry, so wait for the old thread. Its start marker or lease keeps
+        # other workers away meanwhile.
+        while thread.is_awaited() and self.permit.may_commit():
             yield Wait(_CHECK_EVERY_S)
-        if self.permit.may_commit():  # else a stop has ended the work, say, and no message is to blame
+        # If the work item may not commit, something else has ended it, such as a stop, and no message is at fault.
+        if self.permit.may_commit():
             work.transaction.time_out(timed_out.culprits, thread.choose_error())
         yield from self._execute_with_retries(work, work.transaction)
 
     def abandon(self) -> None:
-        """Lets other runs have the connection and the isolation of this one, whose work was taken."""
+        """Ends this slot's share of the crash suspect isolation and writes off its connection, after its work item has timed
+        out. Other runs then need not wait for either."""
         self.permit.isolation.end_run(self.permit)
         self.borrower.write_off()
 
     # Waiting
 
     def execute_or_wait(self, wanted: Commands[None] | Wait) -> None:
-        """Does what the slot of a synchronous handler has yielded."""
+        """Executes the commands, or the wait, that the slot has yielded. For synchronous handlers."""
         if isinstance(wanted, Wait):
             self._end_spare_loan()
             cast(threading.Event, self._woken).wait(wanted.seconds)
@@ -151,7 +163,8 @@ class Slot:
             self.runner.drive(wanted)
 
     async def wait_on_loop(self, wait: Wait) -> None:
-        """Raises TimeoutError unless the slot is woken."""
+        """Returns the slot's spare connection and sleeps on the event loop until the slot is woken. Raises TimeoutError if
+        ``wait.seconds`` pass first."""
         self._end_spare_loan()
         async with asyncio.timeout(wait.seconds):
             await cast(asyncio.Event, self._woken).wait()
@@ -172,8 +185,11 @@ class Slot:
 
     def _build_batch(self, work: Work) -> Waits[Batch]:
         """Decodes as many of the records as fit into one transaction, and gives back the others."""
+        # A generator, so that only the records that fit into the transaction, and one more, are decoded.
         envelopes: Iterable[Delivery] = (self._decoded_ahead.get(item) or self._decode_envelope(item) for item in work.items)
         duplicates: set[Name] = set()
+        # After a crash, many records in a row are duplicates. Known duplicates take no handler time, so more of them fit into
+        # one transaction.
         if self._expects_duplicates and len(work.items) > 1:
             envelopes = list(envelopes)
             duplicates = yield from self._find_duplicates_in_inbox(envelopes)
@@ -187,17 +203,21 @@ class Slot:
 
     def _find_duplicates_in_inbox(self, envelopes: Sequence[Delivery]) -> Waits[set[Name]]:
         """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
-        found: set[Name] = set()
+        duplicates: set[Name] = set()
 
         def ask() -> Commands[None]:
-            found.update((yield from self._config.store.inbox.known(self._config.number, [one.name for one in envelopes])))
+            duplicates.update(
+                (yield from self._config.store.inbox.known(self._config.number, [envelope.name for envelope in envelopes]))
+            )
 
         yield from self._execute_ignoring_errors(ask())
+        # Decoding the events comes next and runs user code. Return the connection, and leave the event loop if on one.
         yield Wait()
-        return found
+        return duplicates
 
     def _execute_ignoring_errors(self, commands: Commands[None]) -> Waits[None]:
-        """Executes commands that only save time. The next transaction meets and reports a failure that lasts."""
+        """Executes commands that are only an optimisation, and ignores their errors. If a failure persists, the next
+        transaction runs into it and reports it."""
         try:
             yield commands
         except Exception as error:
@@ -208,16 +228,18 @@ class Slot:
         return read_envelope(config.consumer, item.record if config.registry is None else without_schema(item.record))
 
     def _decode_ahead(self) -> bool:
-        """Decodes a few envelopes of the next records, and returns whether more are left. The records stay queued, so order
-        and revocation are not touched. A transaction may be open: this must be quick, and call no code of the application."""
-        some, self._not_yet_decoded = self._not_yet_decoded[:_AHEAD_STEP], self._not_yet_decoded[_AHEAD_STEP:]
-        self._decoded_ahead |= {item: self._decode_envelope(item) for item in some if item.size <= _AHEAD_BYTES}
+        """Decodes a few envelopes of the next records while the database is working, and returns whether more are left. The
+        records stay queued, so ordering and revocation are unaffected. A transaction may be open, so this must be quick and
+        must not call application code."""
+        items, self._not_yet_decoded = self._not_yet_decoded[:_AHEAD_STEP], self._not_yet_decoded[_AHEAD_STEP:]
+        self._decoded_ahead |= {item: self._decode_envelope(item) for item in items if item.size <= _AHEAD_BYTES}
         return bool(self._not_yet_decoded)
 
     # Executing it
 
     def _execute_with_retries(self, work: Work, transaction: Batch | KeyRetry) -> Waits[None]:
-        """Does the work to its end, and tries again after outages of the database. Stops early if it must not be committed."""
+        """Executes a work item to its end, and tries again after database outages. Stops early if the work item may no longer
+        commit."""
         began_s = time.monotonic()
         failures = 0
         registry = self._config.registry
@@ -228,7 +250,9 @@ class Slot:
                 if self._abandoned_session is not None:
                     yield self._end_abandoned_session(self._abandoned_session)
                     self._abandoned_session = None
-                if lacks_connection:  # else the handler would repeat all that it does before its first statement
+                # An extra connection failed in the last try. Check that one can be opened before running the handler, which
+                # would otherwise repeat everything that it does before its first statement.
+                if lacks_connection:
                     yield _try_extra_connection()
                     lacks_connection = False
                 yield from self._execute_unless_suspect_runs(transaction)
@@ -241,24 +265,27 @@ class Slot:
                 break
             except Exception as error:
                 if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
-                    break  # a stop closes a connection that waits, which is no outage
+                    break  # a stop has closed the waiting connection; that is not an outage
+                # Reporting the error may block. Return the connection, and leave the event loop if on one.
                 yield Wait()
                 failures += 1
                 lacks_connection |= isinstance(error, ExtraConnectionFailed)
                 in_a_run = transaction.discarded_runs.lost(error)
                 log_discarded_runs(self._shared, transaction)
-                # If only the run's own connection is lost, the next try succeeds.
+                # Do not report an outage the first time that a run loses its connection. If only that connection was lost, the
+                # next try succeeds.
                 if not (in_a_run and failures == 1 and isinstance(error, StoreUnavailable)):
                     self._report_stall(error, Stall(began_s, _describe_without_message_data(error)), work, first=failures == 1)
                 if self._may_retry():
                     yield Wait(_DATABASE_AGAIN.after(failures))
+                # Ask again, because the worker may have stopped or lost the partition during the wait.
                 if not self._may_retry():
                     break
         transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
         yield from self._report(work, transaction, began_s)
 
     def _execute_unless_suspect_runs(self, transaction: Batch | KeyRetry) -> Waits[None]:
-        """Executes the transaction's commands, as soon as no crash suspect is exclusive."""
+        """Executes the transaction's commands, after waiting until no crash suspect is running exclusively."""
         try:
             while not self.permit.isolation.begin_shared_run(self.permit, self.wake):
                 if not self.permit.may_commit():
@@ -273,11 +300,13 @@ class Slot:
             return in_flight.phase is Phase.RUNNING and in_flight.may_commit(self.permit.work)
 
     def _end_abandoned_session(self, session: Session) -> Commands[None]:
-        """Frees the locks of the abandoned thread. Safety does not rest on this: that thread will not commit in any case."""
+        """Ends an abandoned thread's database session to free its locks. Correctness does not depend on this, because that
+        thread will not commit in any case."""
         yield from self._config.store.sessions.end(session)
 
     def _report_stall(self, error: Exception, stall: Stall, work: Work, *, first: bool) -> None:
-        """Reports an error that costs no attempt. Raises ConfigError if the tables do not fit."""
+        """Reports an error that stalls the work item without using a retry. Raises ConfigError if the tables do not match this
+        release."""
         store = self._config.store
         registry = self._config.registry
         if misfit := schema.misfit(store, error):
@@ -297,17 +326,19 @@ class Slot:
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: outcomes.count(outcome) for outcome in set(outcomes) if outcome is not None})
         seconds = time.monotonic() - began_s
+        # Reporting a failure runs user code that may block. Return the connection, and leave the event loop if on one.
         if not _SUCCESSES.issuperset(outcomes) or transaction.blame.failed_batch_calls or transaction.discarded_runs.has_any():
             yield Wait()
         self._result = work, deliveries, counts
         if work.lease is None:
+            # A batch of duplicates is probably followed by more.
             self._expects_duplicates = "duplicate" in counts and not any(delivery.begun for delivery in deliveries)
         size = self._batch_size * (_SHRINK if transaction.blame.contended else _GROW)
         self._batch_size = min(max(1.0, size), float(self._config.consumer.batch_max))
         report_outcomes(self._shared, transaction, deliveries, counts, seconds)
 
     def settle(self, in_flight: InFlight) -> None:
-        """Passes on the finished messages to be acknowledged, and takes back the others. Must be called under the lock."""
+        """Hands the finished records over to be acknowledged, and requeues the others. Must be called under the host's lock."""
         if self._result is None:
             return
         (work, deliveries, counts), self._result = self._result, None
@@ -316,9 +347,14 @@ class Slot:
             in_flight.counts.add(counts)
             in_flight.counts.add_types(deliveries)
         if done:
-            copies = [one.outcome is Outcome.DUPLICATE and one.resent is None for one in deliveries if one.outcome is not None]
+            copies = [
+                delivery.outcome is Outcome.DUPLICATE and delivery.resent is None
+                for delivery in deliveries
+                if delivery.outcome is not None
+            ]
             in_flight.counts.add_duplicates(done, copies)
         in_flight.settle(work, done, time.monotonic(), self.cpu_s)
+        # Wake the maintenance thread, so that the next retry is leased without waiting for its regular poll.
         if "parked" in counts or work.lease is not None:
             self._shared.host.lock.afterwards.append(self._shared.wake_maintenance)
         self.cpu_s = 0.0
@@ -326,7 +362,7 @@ class Slot:
 
 
 def _only_connect() -> Commands[None]:
-    """Gives no command. A runner connects before it asks for the first."""
+    """Yields no command. Executing it opens a connection, because a runner connects before it asks for the first command."""
     yield from ()
 
 
@@ -335,5 +371,6 @@ def _try_extra_connection() -> Commands[None]:
 
 
 def _describe_without_message_data(error: Exception) -> str:
-    """Returns what ``health`` may show of an error. The text of any but the registry's may quote a message."""
+    """Describes an error for ``health``. Only a registry error is given with its text, because any other text may quote a
+    message."""
     return describe_error(error) if isinstance(error, RegistryError) else type(error).__name__

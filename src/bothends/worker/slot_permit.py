@@ -1,4 +1,4 @@
-"""Connects a slot's runner to ``InFlight`` and to the process's ``SuspectIsolation``."""
+"""Connects a slot's runner to ``InFlightTracker`` and to the process's ``CrashSuspectIsolation``."""
 
 from __future__ import annotations
 
@@ -25,15 +25,16 @@ __all__ = ["SlotPermit"]
 
 _CHECK_EVERY_S = 0.5
 _HALTED_WAIT_S = 0.3
-"""Seconds for which a statement or a connection is still waited for when the time to stop is over."""
+"""Seconds for which a statement or a connection is still waited for after the stop timeout has expired."""
 
 
 class SlotPermit(Permit):
-    """The permit of the thread in slot ``index``. ``meanwhile`` is as in ``Guard``."""
+    """Tells the runner of slot ``index`` whether it may begin handlers and commit, according to the worker's
+    ``InFlightTracker``. ``meanwhile`` does optional work while the database is answering, as in ``Guard``."""
 
     def __init__(self, shared: SharedState, index: int, meanwhile: Callable[[], bool] | None) -> None:
         self.work = Work(index)
-        """The thread's latest work. Only the thread writes this."""
+        """The slot's latest work item. Only the slot's thread writes this."""
         self.session: Session | None = None
         self.server = ""
         """Session and server of the connection that the runner has opened last."""
@@ -44,7 +45,8 @@ class SlotPermit(Permit):
         self._config = shared.config
         self._while_waiting = meanwhile
         self.is_in_user_code = False
-        # Replies are never shut out, since the exclusive run may be waiting for one.
+        # The built-in consumer of replies is never blocked by a crash suspect, because the exclusive run may be waiting for a
+        # reply.
         self.isolation = SuspectIsolation() if shared.config.consumer.built_in else shared.isolation
 
     # The connection
@@ -59,17 +61,18 @@ class SlotPermit(Permit):
         return () if self._shared.has_own_connection() else self._shared.host.lender.blocked_consumers()
 
     def note_borrowed_connection(self, guard: Guard, session: Session | None, server: str) -> None:
-        """Notes that the runner has this connection now. Raises StoreUnavailable if it must not use it."""
+        """Records that the runner now has this connection. Raises StoreUnavailable if the runner must not use it, because its
+        work item has timed out or the database has failed over."""
         self._attach_to_guard(guard)
         with self._in_flight_lock as in_flight:
-            if self.work.taken:  # the slot is another thread's
+            if self.work.taken:  # the work item has timed out and belongs to another thread
                 raise StoreUnavailable("the connection was given up")
             self.work.session = session
             could_commit = in_flight.may_commit(self.work)
             in_flight.note_server(self.work, server, self._shared.host.lender.first_server)
-            if self.work.effects:  # the outcome of a call is stored in any case
+            if self.work.effects:  # the outcome of a ``ctx.once`` call must be stored in any case
                 return
-            if self.is_in_user_code and self.work.void is not None:  # its next call would be out of order
+            if self.is_in_user_code and self.work.void is not None:  # the handler's next call would be out of order
                 raise StoreUnavailable(self.work.void)
             if could_commit and not in_flight.may_commit(self.work):
                 raise StoreUnavailable("the database has failed over or was restarted, so the messages are read again")
@@ -90,8 +93,8 @@ class SlotPermit(Permit):
         return _HALTED_WAIT_S if is_halted else _CHECK_EVERY_S
 
     def _has_only_marker_to_delete(self) -> bool:
-        """Returns whether a halted run could do no more with a connection than delete its start marker. The worker's last
-        round voids all that are left with one statement."""
+        """Returns whether a halted run would need a connection only to delete its start marker. It need not wait for one then,
+        because the worker's last maintenance round voids all remaining markers with one statement."""
         work = self.work
         return self._config.consumer.is_async and work.begun and work.lease is None and not work.effects
 
@@ -107,14 +110,15 @@ class SlotPermit(Permit):
     # The work
 
     def set_work(self, work: Work) -> None:
-        """A call that has outlived its handler may still have the runner's connection."""
+        """Switches to a new work item, and carries over the session and server of the previous one. A call that has outlived
+        its handler may still be using the runner's connection."""
         work.session, work.server, self.work = self.work.session, self.work.server, work
 
     def drop_claimed_messages(self, deliveries: list[Delivery]) -> list[Delivery]:
-        """Returns those of the work's messages that need not wait for an earlier run, and gives back the others."""
+        """Returns the messages that need not wait for an earlier run, and requeues the work item's other messages."""
         with self._in_flight_lock as in_flight:
             runnable = in_flight.name_records(
-                self.work, [one.name for one in deliveries], has_inbox=self._config.consumer.inbox
+                self.work, [delivery.name for delivery in deliveries], has_inbox=self._config.consumer.inbox
             )
         return deliveries if len(runnable) == len(deliveries) else [deliveries[index] for index in runnable]
 
@@ -127,7 +131,8 @@ class SlotPermit(Permit):
             return self._in_flight.begin(self.work)
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
-        due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler if culprits else None)  # a coroutine has none
+        # A coroutine handler passes no culprits, and gets the consumer's timeout.
+        due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler if culprits else None)
         with self._lock:
             self.is_in_user_code = self._in_flight.enter(self.work, culprits, due_s)
         if self.is_in_user_code:
@@ -154,7 +159,9 @@ class SlotPermit(Permit):
         return self.work.void
 
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
-        """Is no ``contextmanager``, which would assign to the traceback of the call's error. That may be frozen."""
+        """Returns a context manager that registers a running ``ctx.once`` call, so that the heartbeat renews its lease.
+        ``contextmanager`` is not used, because it assigns to the traceback of the call's exception, which may be a frozen
+        dataclass."""
         self._call_under_lock(self.work.effects.add, effect)
         ending = ExitStack()
         ending.callback(self._call_under_lock, self.work.effects.discard, effect)

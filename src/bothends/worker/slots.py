@@ -1,8 +1,8 @@
-"""Starts the work of one consumer, and takes it away from a thread whose handler runs too long.
+"""Starts the work items of one consumer, and takes them away from threads whose handler runs too long.
 
-    work is ready ─▶ a loan is requested ─▶ it is granted: a batch is cut ─▶ pool thread, or task ─▶ settle, end the loan
+The connection lender is the only queue. So waiting work needs no thread, and its batch can still grow.
 
-The lender is the only queue. So work that waits needs no thread, and its batch can still grow.
+    work is ready ─▶ request a connection ─▶ granted: cut a batch ─▶ pool thread or asyncio task ─▶ settle, return it
 """
 
 from __future__ import annotations
@@ -32,19 +32,23 @@ from bothends.worker.work import TimedOut
 __all__ = ["Slots"]
 
 _CHECK_EVERY_S = 0.25
-"""Most seconds between two checks while work runs. A deadline that is further off when its run begins is met exactly."""
+"""The maximum seconds between two timeout checks while work runs. A deadline that is further off than this when its run begins
+is met exactly."""
 _log = logs.get("worker")
 
 
 class Slots:
-    """For ``retire_process`` see ``LateThreads``. ``wake_poller`` is called when ``InFlight.needs_poll``. The host's lock
-    guards the private fields."""
+    """Starts a consumer's ready work items on slots, and replaces slots whose handler has timed out.
+
+    For ``retire_process`` see ``AbandonedThreadWatcher``. ``wake_poller`` is called when ``InFlightTracker.needs_poll`` is set.
+    The host's lock guards the private attributes.
+    """
 
     def __init__(self, shared: SharedState, retire_process: Callable[[], bool] | None, wake_poller: Callable[[], None]) -> None:
         consumer = shared.config.consumer
         self.late_threads = LateThreads(shared, retire_process)
         self.have_ended = Event()
-        """Is set when the worker stops, and no work runs."""
+        """Set once the worker is stopping and no work item is running."""
         self._shared = shared
         self._host = shared.host
         self._in_flight = shared.in_flight_lock.in_flight
@@ -56,26 +60,29 @@ class Slots:
         self._slots: dict[int, Slot] = {}
         self._running: set[Slot] = set()
         self._request: Loan[PooledConnection] | None = None
-        """The loan for the next work."""
+        """The connection loan that was requested for the next work item."""
         self._phase = Phase.RUNNING
 
     def start(self, connections: int | None) -> None:
-        """``connections`` is the setting."""
+        """Registers the consumer with the host's connection pool, thread pool and clock thread, and begins to start work.
+        ``connections`` is the setting of that name."""
         config = self._shared.config
         consumer = config.consumer
         earlier = self._host.lender.add_worker(consumer, connections)
-        is_first = not any(one.topics and connection_kind_of(one) == self._kind for one in earlier)
+        is_first = not any(other.topics and connection_kind_of(other) == self._kind for other in earlier)
         with self._shared.in_flight_lock as in_flight:
             self._shared.in_flight_lock.on_news = self._react_to_news
             self._host.clock_thread.add(self._check, self._host.clock)
             for pool in {self._threads, self._host.threads}:
                 pool.count_workers(1)
             in_flight.has_news = True
+            # Open one connection ahead, so that the first message need not wait for it. Only the first consumer that needs this
+            # kind of connection does so.
             if consumer.topics and config.store.dialect.has_server and is_first:
                 self._start(slot := Slot(self._shared, -1), slot.connect(), self._host.threads)
 
     def halt(self) -> None:
-        """Takes the work from all handlers that still run, so that it is rolled back."""
+        """Takes the work items away from all handlers that are still running, so that they are rolled back."""
         with self._shared.in_flight_lock as in_flight:
             self._take_over(in_flight.halt())
 
@@ -89,7 +96,10 @@ class Slots:
     # Under the lock
 
     def _react_to_news(self) -> None:
+        """Reacts to a change in ``InFlightTracker``: starts ready work, schedules the next timeout check, and wakes the poll
+        thread if needed."""
         in_flight = self._in_flight
+        # The worker has begun to stop, or was halted. Wake the sleeping slots so that they notice at once.
         if in_flight.phase is not self._phase:
             self._phase = in_flight.phase
             self._host.lock.afterwards += [slot.wake for slot in self._running]
@@ -113,6 +123,8 @@ class Slots:
         while (index := in_flight.next_slot()) is not None:
             if self._request is None and self._first_need is not None:
                 self._request = lender.request(self._shared.group, self._kind, self._first_need)
+            # No connection is free. Leave the records in the queue, where the batch can still grow. The lender calls back when
+            # it grants the loan.
             if self._request is not None and lender.is_waiting(self._request, self._react_to_news):
                 return
             if (slot := self._slots.get(index)) is None:
@@ -121,6 +133,7 @@ class Slots:
                 break
             slot.borrower.spare_loan, self._request = self._request, None
             self._start(slot, slot.process_work(work))
+        # The work for which this loan was requested is gone. Return it, or it would be kept from other consumers.
         if self._request is not None:
             lender.end(self._request)
             self._request = None
@@ -142,21 +155,22 @@ class Slots:
         self._react_to_news()
 
     def _take_over(self, late: Sequence[TimedOut]) -> None:
-        """Gives each work to a new slot, which needs no loan to get a thread."""
-        for one in late:
-            old = self._slots[index := one.work.thread]
+        """Gives each timed-out work item to a new slot, which gets a thread without waiting for a connection."""
+        for timed_out in late:
+            old = self._slots[index := timed_out.work.thread]
             self._running.remove(old)
-            thread = self.late_threads.add(old, old.thread_id, old.permit.work.effects, one)
+            thread = self.late_threads.add(old, old.thread_id, old.permit.work.effects, timed_out)
             self._host.lock.afterwards.append(old.abandon)
             slot = self._slots[index] = Slot(self._shared, index)
-            steps = slot.take_over_timed_out_work(one, thread)
+            steps = slot.take_over_timed_out_work(timed_out, thread)
             is_halt = self._in_flight.phase is Phase.HALTED
-            self._start(slot, steps if is_halt else self._log_timeout_before(steps, one, len(self.late_threads.by_slot)))
+            self._start(slot, steps if is_halt else self._log_timeout_before(steps, timed_out, len(self.late_threads.by_slot)))
 
     # Without the lock
 
     def _run_on_thread(self, slot: Slot, steps: Waits[None]) -> Callable[[], None] | None:
         began_s = time.thread_time()
+        # This thread owns the slot's connection, and a SQLite connection must be closed by its own thread.
         if slot.thread_id != get_ident() and self._shared.has_own_connection():
             at_thread_end(slot.runner.close)
         slot.thread_id = get_ident()
@@ -167,7 +181,8 @@ class Slots:
                 slot.runner.close()
             finally:
                 self._fail(slot, error)
-            return None  # an abandoned handler may have left anything behind on this thread
+            # End this thread instead of reusing it. An abandoned handler may have left any state behind on it.
+            return None
         slot.cpu_s = time.thread_time() - began_s
         return partial(self._finish, slot)
 
@@ -181,7 +196,8 @@ class Slots:
             self._finish(slot)
 
     def _check(self) -> None:
-        """Replaces the threads whose handler has run past its deadline, and cancels the tasks that cannot commit."""
+        """Replaces the threads whose handler has run past its deadline, and cancels the asyncio tasks that can no longer
+        commit."""
         late_threads = self.late_threads
         if not (self._running or late_threads.by_slot or late_threads.problem):
             return
@@ -199,7 +215,8 @@ class Slots:
             self._shared.fail(error)
 
     def _log_timeout_before(self, steps: Waits[None], late: TimedOut, abandoned: int) -> Waits[None]:
-        """Logs on the new thread. A log handler may block, and the clock thread serves all consumers."""
+        """Logs a handler's timeout, and then continues with ``steps``. This happens on the new thread, because a log handler
+        may block, and the clock thread serves all consumers."""
         timeout_s = self._shared.config.timeout_of(late.culprits[0].handler)
         _log.error(
             "handler_abandoned", **log_fields(self._shared.group, late.culprits), timeout_s=timeout_s, abandoned=abandoned

@@ -1,4 +1,5 @@
-"""Detects a *stall*, in which a worker is alive but makes no progress, and its other troubles. Stores them while they last."""
+"""Detects a *stall*, in which a worker is alive but makes no progress, and its other problems. Stores them for ``health`` while
+they last."""
 
 from __future__ import annotations
 
@@ -22,41 +23,46 @@ from bothends.worker.shared_state import SharedState
 __all__ = ["StallDetector", "note_start"]
 
 _OUTAGE_S = 15.0
-"""Seconds for which a server must fail this worker before that is a trouble."""
+"""Seconds for which a server must be unusable for this worker before that is stored as a problem."""
 _RENEW_S = 10.0
 _STEADY_S = 5.0
-"""Seconds for which a new worker must make progress before the stop of an earlier one is over. One that stops again at its
-first record does not get that far."""
+"""Seconds for which a new worker must make progress before the recorded stop of an earlier worker is cleared. A worker that
+stops again at its first record does not get that far."""
 _MOVED_S = 86_400.0
-"""Seconds for which a new address of the database is a warning."""
+"""Seconds for which the warning about a changed database address is shown."""
 _BANDS_S, _BANDS_RENEW_S = 14 * 86_400.0, 3600.0
-"""Seconds for which earlier releases warn of bands that were in use, and between two such notes."""
+"""Seconds for which earlier releases show a warning that priority topics were in use, and seconds between two renewals of that
+warning."""
 
 
 def note_start(store: Store, consumer: int, name: str, database: DatabaseId, *, succeeds: bool = False) -> Steps[None]:
-    """Records a start, since a worker that is killed again and again never lives long enough to report a trouble. Warns if the
-    last start found the same database at another address: a snapshot of a server cannot be told from a failover. One
-    that ``succeeds`` a process that has made way for it is no restart."""
+    """Records a worker's start, because a worker that is killed again and again never lives long enough to report a problem.
+    With ``succeeds``, the worker replaces a process that made way for it, which does not count as a restart.
+
+    Also warns if the last start found the same database at another address: a snapshot of a server cannot be distinguished from
+    a failover.
+    """
     if not succeeds:
         yield from store.inbox.saw(consumer, "start", [uuid.uuid4().hex])
-    whose = f"{database.id} "
+    id_prefix = f"{database.id} "
     before = next(iter((yield from seen(store.admin, "address", consumer))), "")
-    if before.startswith(whose) and before != whose + database.name:
+    if before.startswith(id_prefix) and before != id_prefix + database.name:
         yield from warnings.note(
             store.admin,
             name,
             Trouble(
                 "group_used_from_another_address",
-                f"its database was at {before.removeprefix(whose)}, and is at {database.name}",
+                f"its database was at {before.removeprefix(id_prefix)}, and is at {database.name}",
                 "if these are two servers, one a snapshot of the other, run `bothends consumers detach` on the copy",
             ),
             _MOVED_S,
         )
-    yield from store.inbox.saw(consumer, "address", [whose + database.name])
+    yield from store.inbox.saw(consumer, "address", [id_prefix + database.name])
 
 
 class StallDetector:
-    """Only the maintenance thread may use this, except where a method says otherwise."""
+    """Detects that a worker makes no progress or cannot use a server, and stores that problem for ``health``. Only the
+    maintenance thread may use this, except where a method says otherwise."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
@@ -70,13 +76,13 @@ class StallDetector:
         self._renew_at = 0.0
         self._stops_cleared = self._has_worker_failed = False
         self.reads_queues = False
-        """Set by the poll thread, before it reports any progress."""
+        """Whether the worker reads from queues. Set by the poll thread before it reports any progress."""
         self._old_backlog_trouble: Trouble | None = None
-        """Set and cleared by the poll thread."""
+        """The problem to report while a queue's backlog is too old. Set and cleared by the poll thread."""
         self._has_used_bands = False
         self._bands_noted_at = -math.inf
         self._duty_failure: tuple[float, float, Exception] | None = None
-        """When a duty has failed first and last, and why."""
+        """The times of the first and the latest failure of the maintenance duties, and the latest error."""
 
     def note_progress(self) -> None:
         """Notes that messages were finished, or that there was nothing to do. The poll thread may call it too."""
@@ -84,8 +90,8 @@ class StallDetector:
         self._first_progress_at = min(self._first_progress_at, self._progress_at)
 
     def note_queue_message_age(self, record: Record, queue: QueueState) -> None:
-        """Notes the age of a queue's message: most brokers tell only their monitoring service how old the oldest one is. The
-        poll thread calls it."""
+        """Checks the age of a fetched message against its queue's retention. Most brokers report the age of the oldest message
+        only to their monitoring service. The poll thread calls this."""
         age_s = time.time() - record.timestamp_ms / 1000 if record.timestamp_ms > 0 else None
         self._old_backlog_trouble = troubles.backlog_old(queue.name, age_s, queue.keep_s)
 
@@ -99,8 +105,8 @@ class StallDetector:
         self.note_progress()
 
     def reset_stall_timer(self) -> None:
-        """Leaves out the time until now, in which this worker had no cause or no means to finish anything. The poll thread may
-        call it too."""
+        """Restarts the measurement of the time without progress, because the worker had no reason or no means to finish
+        anything until now. The poll thread may call it too."""
         self._progress_at = time.monotonic()
 
     def note_worker_failed(self) -> None:
@@ -108,8 +114,8 @@ class StallDetector:
         self._has_worker_failed = True
 
     def note_duty_failed(self, error: Exception) -> float:
-        """Notes a failure of this consumer's own duties, while the database answers the polls of all consumers. Returns for how
-        many seconds they have been failing."""
+        """Records a failure of this consumer's own maintenance duties, while the poll of all consumers still succeeds. Returns
+        for how many seconds the duties have been failing."""
         now = time.monotonic()
         self._duty_failure = now if self._duty_failure is None else self._duty_failure[0], now, error
         return now - self._duty_failure[0]
@@ -128,7 +134,8 @@ class StallDetector:
         if trouble is None:
             yield from self._clear_troubles(stops=self._progress_at - self._first_progress_at >= _STEADY_S)
         elif self._stored_trouble is None or now >= self._renew_at:
-            self._stored_trouble = trouble  # first, since a write without an answer may have landed
+            # Remember it before writing. A write that gets no answer may have succeeded, and must be cleared later.
+            self._stored_trouble = trouble
             yield from troubles.note(self._texts, self._shared.group, self._reporter, trouble)
             self._renew_at = now + _RENEW_S
         yield from self._warn_earlier_releases_of_bands()
@@ -155,7 +162,8 @@ class StallDetector:
             self._stored_trouble = None
         if stops and not (self._stops_cleared or self._has_worker_failed):
             yield from troubles.clear_stops(self._texts, self._shared.group)
-            if self.reads_queues:  # in a log, the age of the next record tells idle from stuck
+            # With a log, the age of the next record shows whether a consumer is idle or stuck. A queue has no such sign.
+            if self.reads_queues:
                 yield from clear_starts(self._texts, self._shared.config.number)
             self._stops_cleared = True
 
@@ -181,9 +189,9 @@ class StallDetector:
         )
 
     def _find_lasting_failure(self) -> tuple[str, object] | None:
-        """Returns the lasting failure of a duty of the maintenance thread, without which neither retries nor jobs run, or of
-        the thread that renews the membership in the group. A database that was away or locked as a whole is left out: that
-        could be stored only when it is over."""
+        """Returns the URL and error of a lasting failure, or None. It is a failure of a maintenance duty, without which neither
+        retries nor jobs run, or of the thread that renews the group membership. A database that was unavailable or locked as a
+        whole is left out, because that could be stored only once it is over."""
         outage = outages.lasting({f"{self._shared.config.group} groups"}, _OUTAGE_S)
         if outage is not None and isinstance(outage[1], Exception) and is_refusal(outage[1]):
             return outage

@@ -1,4 +1,4 @@
-"""Lets a crash suspect run exclusively in this process, like the writer of a lock for readers and writers."""
+"""Lets a crash suspect run exclusively in this process, like the writer of a readers-writer lock."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from bothends.handling.transactions.commands import Lapse, Turn
 __all__ = ["EXCLUSIVE_S", "PROCESS", "ScheduledLapse", "SuspectIsolation"]
 
 EXCLUSIVE_S = 3.0
-"""Seconds for which a suspect waits for other runs to end, and then shuts new ones out."""
+"""Seconds for which a crash suspect waits for other runs to end, and for which it then blocks new runs."""
 
 
 class ScheduledLapse(NamedTuple):
-    """An exclusive run that lapses at ``at_s`` (monotonic seconds). ``worker`` must change its start marker first."""
+    """Says that a crash suspect's run stops being exclusive at ``at_s`` (monotonic seconds). ``worker`` must update the run's
+    start marker first."""
 
     worker: object
     lapse: Lapse
@@ -24,11 +25,12 @@ class ScheduledLapse(NamedTuple):
 
 
 class SuspectIsolation:
-    """Allows many shared runs at a time, or one exclusive run. A *runner* is any object that stands for a slot of a
-    worker. No method waits.
+    """A non-blocking readers-writer lock for handler runs: allows many shared runs at a time, or one exclusive run of a crash
+    suspect. A *runner* is any object that identifies a slot of a worker.
 
-    Waiting suspects go before new shared runs. Shared runs that had to wait go before the next suspect, so many suspects
-    never delay other messages for longer than one of them takes."""
+    Waiting suspects go before new shared runs. Shared runs that had to wait go before the next suspect, so many suspects never
+    delay other messages for longer than one of them takes.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -43,8 +45,8 @@ class SuspectIsolation:
         self._scheduled_lapse: ScheduledLapse | None = None
 
     def begin_shared_run(self, runner: object, wake: Callable[[], object]) -> bool:
-        """Returns whether a shared run has begun. If not, the runner must ask again or ``end_run``; ``wake`` is called under
-        the lock when it is worth asking."""
+        """Tries to begin a shared run, and returns whether it did. If not, the runner must ask again or call ``end_run``.
+        ``wake`` is called, under the lock, when it is worth asking again."""
         with self._lock:
             if self._exclusive_runner is None and not self._waiting_suspects:
                 self._waiting_runners.pop(runner, None)
@@ -54,8 +56,8 @@ class SuspectIsolation:
             return runner in self._shared_runs
 
     def request_exclusive_run(self, runner: object, *, whole: bool) -> Turn:
-        """Turns a shared run into the exclusive one, if it is its turn. After WAIT the runner must ask again or ``end_run``.
-        Unless ``whole``, it does not wait for a run that is ``EXCLUSIVE_S`` old."""
+        """Tries to turn the runner's shared run into the exclusive one. After WAIT the runner must ask again or call
+        ``end_run``. Unless ``whole`` is set, the answer is SHARED if another run has lasted for ``EXCLUSIVE_S``."""
         with self._lock:
             self._shared_runs.pop(runner, None)
             self._waiting_suspects.add(runner)
@@ -94,20 +96,21 @@ class SuspectIsolation:
                 self._scheduled_lapse = ScheduledLapse(worker, lapse, time.monotonic() + EXCLUSIVE_S)
 
     def find_due_lapse(self, worker: object) -> ScheduledLapse | None:
-        """Returns the exclusive run if it is this worker's, and must lapse now."""
+        """Returns the scheduled end of the exclusive run if it belongs to this worker and is due, and otherwise None."""
         with self._lock:
             lapsing = self._scheduled_lapse
         return lapsing if lapsing is not None and lapsing.worker is worker and lapsing.at_s <= time.monotonic() else None
 
     def apply_lapse(self, lapsing: ScheduledLapse) -> None:
-        """Turns that exclusive run into a shared one, unless it has ended. It is too old for other suspects to wait for."""
+        """Turns the exclusive run into a shared one, unless it has already ended. The run then counts as too old for other
+        suspects to wait for."""
         with self._lock:
             if self._scheduled_lapse is lapsing:
                 self._shared_runs[self._exclusive_runner] = lapsing.at_s - EXCLUSIVE_S
                 self._admit_waiting_runners()
 
     def _admit_waiting_runners(self, *runners: object) -> None:
-        """Ends the exclusive run, and lets all that were waiting begin, with ``runners``."""
+        """Ends the exclusive run, and begins shared runs for ``runners`` and for all runners that were waiting."""
         self._exclusive_runner = self._scheduled_lapse = None
         self._shared_runs |= dict.fromkeys((*runners, *self._waiting_runners), time.monotonic())
         for wake in self._waiting_runners.values():

@@ -1,7 +1,8 @@
-"""Runs the work of coroutine handlers. A work is one task on the event loop, up to and including settling.
+"""Runs the work items of coroutine handlers. Each work item is an asyncio task on the event loop, up to and including its
+settling.
 
 Decoding a batch and reporting a failure run user code that may block, and the loop may be the application's. So a pool thread
-makes these steps, for one work of the consumer at a time.
+executes these steps, for one work item of the consumer at a time.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ __all__ = ["Tasks"]
 
 
 class Tasks:
-    """``finish`` ends a slot's work under the host's lock, and ``fail`` ends it with an error, without the lock."""
+    """Runs the work items of a consumer with coroutine handlers as asyncio tasks, and their blocking steps on a pool thread.
+    ``finish`` ends a slot's work item under the host's lock. ``fail`` ends it with an error, without the lock."""
 
     def __init__(
         self, shared: SharedState, finish: Callable[[Slot], None], fail: Callable[[Slot, BaseException], None]
@@ -36,12 +38,13 @@ class Tasks:
         self._finish = finish
         self._fail = fail
         self._queue: deque[tuple[Slot, Waits[None]]] = deque()
-        """The works that need a thread. The first has one. The host's lock guards this."""
+        """The work items that need a thread. Only the first one has a thread. Guarded by the host's lock."""
         self._tasks: dict[Slot, asyncio.Task[None]] = {}
-        """The loop has only weak references to its tasks."""
+        """Strong references to the running asyncio tasks, because the loop keeps only weak ones."""
 
     def start(self, slot: Slot, steps: Waits[None]) -> None:
-        """Makes the next step on a thread, and goes on with a task. Must be called under the lock, like the next method."""
+        """Executes a slot's next step on a pool thread, and then continues in an asyncio task. Like
+        ``cancel_those_that_cannot_commit``, this must be called under the host's lock."""
         self._queue.append((slot, steps))
         if len(self._queue) == 1:
             self._submit_first()
@@ -84,7 +87,8 @@ class Tasks:
                 wanted = await _execute(runner, steps, wanted)
             slot.cpu_s, runner.cpu_s = slot.cpu_s + runner.cpu_s, 0.0
             if wanted is not None:
-                with contextlib.suppress(TimeoutError, asyncio.CancelledError):  # the slot finds out whether it may go on
+                # However the wait ends, the slot itself checks whether it may continue.
+                with contextlib.suppress(TimeoutError, asyncio.CancelledError):
                     await slot.wait_on_loop(wanted)
         except Exception as error:
             self._fail(slot, error)
@@ -99,7 +103,8 @@ class Tasks:
 
 
 async def _execute(runner: AsyncRunner, steps: Waits[None], commands: Commands[None]) -> Commands[None] | Wait | None:
-    """Returns what the slot wants next, or None if its work has ended."""
+    """Executes the commands, and passes any error back into ``steps``. Returns what the slot yields next, or None if its work
+    item is finished."""
     try:
         try:
             await runner.drive(commands)

@@ -1,7 +1,8 @@
-"""The handler threads, which all consumers of a host share.
+"""The pool of handler threads, which all consumers of a host share.
 
-The pool has neither a size nor a queue. Work waits for a connection before it gets a thread, so there is one thread for each
-loan, and one for each handler that waits without a loan. A fixed size would deadlock once all threads wait in ``ask``.
+The pool has neither a size limit nor a queue. Work waits for a connection before it gets a thread, so there is one thread for
+each borrowed connection, and one for each handler that waits without a connection. A fixed size would deadlock once all threads
+wait in ``ask``.
 """
 
 from __future__ import annotations
@@ -24,27 +25,32 @@ IDLE_S = 30.0
 _numbers = itertools.count()
 
 Job: TypeAlias = Callable[[], Callable[[], None] | None]
-"""Returns its last step, which is made under the lock when the thread already counts as idle. So the thread itself gets the
-work that this step makes possible. A job that returns None ends its thread. It must not raise."""
+"""A function for a pool thread. It returns a final step, which is called under the lock when the thread already counts as idle,
+so that the same thread gets the work that this step makes ready. A job that returns None ends its thread. A job must not
+raise."""
 
 
 class _Thread:
+    """The state of one pool thread: its current job, and the event that wakes it."""
+
     def __init__(self, job: Job) -> None:
         self.job: Job | None = job
         self.woken = threading.Event()
 
 
 class ThreadPool:
-    """All methods must be called under the host's lock. With ``keeps_threads`` an idle thread stays while a worker does."""
+    """An unbounded pool of threads that run handlers. All methods must be called under the host's lock. With ``keeps_threads``,
+    idle threads do not time out as long as a worker is registered."""
 
     def __init__(self, lock: HostLock, *, keeps_threads: bool = False) -> None:
         self._lock = lock
         self._keeps_threads = keeps_threads
         self._worker_count = 0
         self._idle: list[_Thread] = []
-        """The last one gets the next job, so that the others can end."""
+        """The idle threads. The last one gets the next job, so that the others can time out."""
         self._context = copy_context()
-        """What threads inherit, such as Sentry's scopes. It must not be that of the handler's run which starts them."""
+        """The context that new threads inherit, such as Sentry's scopes. It must not be the context of the handler run that
+        happens to start them."""
 
     def submit(self, job: Job, on_failure: Callable[[RuntimeError], None]) -> None:
         """Gives the job to a thread at once. Calls ``on_failure``, without the lock, if none can be started."""
@@ -56,7 +62,7 @@ class ThreadPool:
             self._lock.afterwards.append(partial(self._start_thread, job, on_failure))
 
     def count_workers(self, change: int) -> None:
-        """Notes that a worker has come (1) or gone (-1). Without any, no thread stays idle."""
+        """Records that a worker was added (1) or removed (-1). When no worker is left, idle threads end."""
         self._worker_count += change
         if not self._worker_count:
             self._lock.afterwards += [thread.woken.set for thread in self._idle]
@@ -83,7 +89,7 @@ class ThreadPool:
                         if thread in self._idle:
                             self._idle.remove(thread)
                             return
-                    thread.woken.wait()  # a job has come at the last moment
+                    thread.woken.wait()  # a job was assigned just as the wait timed out
                 thread.woken.clear()
         finally:
             end_thread()

@@ -1,4 +1,4 @@
-"""Defines what ``InFlight`` hands to threads."""
+"""Defines the work items that ``InFlightTracker`` hands to threads."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ DispatchKey = tuple[str, bytes]
 
 
 class Item(Struct, frozen=True, eq=False):
-    """A record in flight. ``assignment`` is the number of the assignment of its partition under which it came."""
+    """A fetched record that is not finished yet. ``assignment`` numbers the partition assignment under which it was fetched."""
 
     record: Record
     partition: Partition
@@ -37,7 +37,7 @@ class Item(Struct, frozen=True, eq=False):
 
 
 class Stall(NamedTuple):
-    """Says since when (monotonic seconds) work fails at no message's cost, and with which error last."""
+    """Says since when (monotonic seconds) a work item has been failing without using a retry, and with which error last."""
 
     since_s: float
     error: str
@@ -45,8 +45,8 @@ class Stall(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class Work:
-    """A *work*: the records, or the leased key, that one thread has. The host's lock guards it, except for
-    ``transaction``."""
+    """The unit of work that one thread handles: a batch of records, or one leased key to retry. The host's lock guards all
+    fields except ``transaction``."""
 
     thread: int
     items: Sequence[Item] = ()
@@ -54,34 +54,39 @@ class Work:
     assignments: frozenset[tuple[Partition, int]] = frozenset()
     """The partitions of ``items``, with their assignments."""
     transaction: Batch | KeyRetry | None = None
-    """Set by the thread before it runs anything. Only the thread that has the work may change that object."""
+    """The object that handles the messages. The thread sets it before it runs anything, and only the thread that owns the work
+    item may change that object."""
     culprits: Sequence[Delivery] = ()
     """The messages whose synchronous handler runs now."""
     deadline_s: float = math.inf
     began_s: float = 0.0
     seen: tuple[float, float] = (math.inf, 0.0)
-    """The deadline, which changes with each message, and when that value was first seen."""
+    """The last observed deadline, which changes with each message, and when that value was first observed."""
     session: Session | None = None
-    """Names the connection that it has now."""
+    """The database session of the connection that the work item is using."""
     server: str | None = None
-    """The server of its latest connection."""
+    """The database server that the work item's latest connection reached."""
     waits_since_s: float | None = None
-    """Set while it waits for a connection. That time counts for nothing."""
+    """Set while the work item waits for a connection. That time does not count towards its timeout or its duration."""
     effects: set[EffectKey] = field(default_factory=set)
     """The calls of ``ctx.once`` that run now."""
     stall: Stall | None = None
     names: Sequence[Name] = ()
-    """The names of ``items``, if the inbox tells each of them from its copies. Only then may a run outlast its partition."""
+    """The (source, id) of each item, if the inbox can recognise copies of all of them. Only then may a run commit after its
+    partition was revoked."""
     begun: bool = False
-    """Whether user code has begun, which it does only while the partitions are this worker's."""
+    """Whether user code has begun, which it may do only while the partitions are assigned to this worker."""
     void: str | None = None
-    """Why its messages are out of date, if they are: later ones of their keys may run without meeting them."""
+    """Why the messages are out of date and must not be committed, or None. Later messages of their keys may run without waiting
+    for them."""
     taken: bool = False
-    """Whether ``time_out`` has taken it. It never becomes False again, so its thread reads it without the lock."""
+    """Whether ``time_out`` has taken the work item from its thread. This never becomes False again, so the thread reads it
+    without the lock."""
 
 
 class TimedOut(NamedTuple):
-    """Work for a new thread. ``culprits`` were running on the old one, whose connection has ``session``."""
+    """A timed-out work item that a new thread must take over. ``culprits`` are the messages that were running on the old
+    thread, and ``session`` identifies that thread's connection."""
 
     work: Work
     culprits: Sequence[Delivery]

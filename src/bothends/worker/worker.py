@@ -1,10 +1,10 @@
 """Reads one consumer's messages as a member of its group, and acknowledges those whose transaction was committed.
 
-    poll ─▶ in flight ─▶ handler thread (one per key at a time) ─▶ transaction ─▶ COMMIT answered ─▶ acknowledge
+The thread that polls owns the subscription: the worker's own poll thread, or the host's shared one (``reader.py``). Neither may
+wait for a handler or for the database, so that the worker stays in its group whatever those do. A partition is paused while too
+many of its records are in flight.
 
-Whoever polls owns the subscription: the worker's own poll thread, or the host's reader (``reader.py``). Neither may wait for a
-handler or for the database, so that the worker stays in its group whatever they do. A partition is paused while too many of its
-records are in flight.
+    poll ─▶ in flight ─▶ handler thread (one per key at a time) ─▶ transaction ─▶ COMMIT answered ─▶ acknowledge
 """
 
 from __future__ import annotations
@@ -68,19 +68,19 @@ T = TypeVar("T")
 
 ROOM = Room()
 _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
-"""Reasons that blame a topic while one node of the broker restarts."""
+"""Error reasons that are attributed to a topic, but also occur while one node of the broker restarts."""
 REVOKE_S = 2.0
-"""Seconds for which a revoked partition stays with this worker for its running batches, so that they can be acknowledged.
-Slower ones finish without it."""
+"""Seconds for which the worker keeps a revoked partition, so that its running batches can finish and be acknowledged. Slower
+batches finish without the partition."""
 _IDLE_POLL_S, _BUSY_POLL_S = 0.1, 0.01
 _QUIET_SHARE = 0.2
-"""A poll cannot be ended when a full partition has room again. So while there is one, a poll lasts this share of the time since
-the last records came, within the two limits above."""
+"""A poll cannot be interrupted when a full partition has capacity again. So while a partition is full, a poll lasts only this
+share of the time since the last records arrived, within the two limits above."""
 _IDLE_SLEEP_S = 1.0
-"""Seconds for which an idle poll thread sleeps at most, where its subscription can wake it."""
+"""The maximum seconds that an idle poll thread sleeps, if its subscription can wake it."""
 _START_AGAIN_S = 0.5
 _FINISHING_SHARE = 0.1
-"""Of the time to stop, in which messages may still begin that were taken from a queue."""
+"""The share of the stop timeout in which messages that were already taken from a queue may still begin."""
 _log = logs.get("worker")
 
 
@@ -88,27 +88,29 @@ class Worker:
     """Consumes the messages of one consumer.
 
     ``loop`` executes coroutine handlers. ``member`` is this worker's name for brokers with static membership. ``observe``
-    gets the records of ``worker/events.py``. With ``by_message`` emitted events go into PostgreSQL's write-ahead log
-    alone. With ``adopt`` the worker takes over a consumer group that is recorded for another database. ``room`` limits
-    the parked messages. ``services`` names those of the application, so that a renamed one is noticed.
-    ``host`` is shared with the process's other workers on this store; without it the worker has one of its own.
-    For ``timed`` see ``BatchSizer``, for ``retire_process`` see ``LateThreads``, for ``succeeds`` see ``note_start``.
-    ``upgrade`` takes over from an earlier release; see ``wiring.upgrade``.
+    receives the notifications of ``worker/events.py``. With ``by_message``, emitted events are written only to PostgreSQL's
+    write-ahead log. With ``adopt``, the worker takes over a consumer group that is recorded for another database. ``room`` is
+    the limit for parked messages. ``services`` are the names of the application's services, so that a renamed service is
+    detected. ``host`` is shared with the process's other workers on this store; without it the worker has its own.
+
+    For ``timed`` see ``BatchSizer``, for ``retire_process`` see ``AbandonedThreadWatcher``, and for ``succeeds`` see
+    ``note_start``. ``upgrade`` migrates from an earlier release; see ``wiring.upgrade``.
     """
 
     loop_count = 0
-    """Grows as long as the thread that polls for it is not stuck. Probes read it."""
+    """A counter that keeps growing as long as the worker's poll thread is not stuck. Health probes read it."""
     idle_loop_count = 0
-    """Grows while this worker reads, and finds nothing to do. The verifier reads it, like the next one."""
+    """A counter that grows while this worker is reading and finds nothing to do. The verifier reads it, and
+    ``active_registration`` too."""
     active_registration: Registration | None = None
-    """Set once it has joined its group."""
+    """The consumer's registration. Set once the worker has joined its group."""
     has_handed_over = False
-    """Whether it stops, and another process may join its group under its name."""
+    """Whether the worker is stopping, and another process may already join the group under its name."""
     needs_poll = False
-    """Whether it must poll without waiting."""
+    """Whether the worker must poll again without waiting."""
     on_wake: Callable[[], None] | None = None
     _registration: Registration
-    """Set in ``_start_threads``, like the next four."""
+    """Set in ``_start_threads``, like the next four attributes."""
     _shared: SharedState
     _maintenance: Maintenance
     _slots: Slots
@@ -183,14 +185,15 @@ class Worker:
         self._subscription: Subscription | None = None
         self._fetched_at = 0.0
         self._denied_until: float | None = None
-        """When the broker's latest refusal counts as over. A member that may not read is still given partitions."""
+        """The time at which the broker's latest denial of access counts as over. An assignment does not show that, because a
+        member that may not read is still given partitions."""
 
     def run(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float = 20.0) -> None:
-        """Consumes until ``stop`` is set. Runs that have begun then have ``stop_timeout_s`` seconds to finish. Those that do
-        not are rolled back after that (``core/stop_times.py``).
+        """Consumes until ``stop`` is set. Runs that have begun then have ``stop_timeout_s`` seconds to finish, and are rolled
+        back after that (``core/stop_times.py``).
 
-        Raises ConfigError for a configuration that can never work, PositionLost if the topic no longer has the stored
-        position. Stores any error for ``health`` before it raises it.
+        Raises ConfigError for a configuration that can never work, and PositionLost if the topic no longer has the stored
+        position. Any error is stored for ``health`` before it is raised.
         """
         with closing(self.consume(stop, ready, stop_timeout_s=stop_timeout_s)) as suspensions:
             for suspend in suspensions:
@@ -198,7 +201,8 @@ class Worker:
                 resumed.wait()
 
     def consume(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float) -> Generator[Suspension]:
-        """Is like ``run``, but yields whenever the worker needs no thread of its own. Another thread may then go on."""
+        """Like ``run``, but a generator that yields whenever the worker needs no thread of its own. Any thread may resume
+        it."""
         self._stop = stop
         try:
             yield from self._register_and_consume(ready, stop_timeout_s)
@@ -215,7 +219,7 @@ class Worker:
             return
         self._start_threads(registration)
         try:
-            if self.consumer.schedule is not None:  # a job needs no broker: the maintenance thread brings its runs
+            if self.consumer.schedule is not None:  # a job needs no broker: the maintenance thread schedules its runs
                 self._maintenance.note_joined("", {})
                 ready.set()
                 yield partial(self.host.get_reader(None).add, self, None)
@@ -230,6 +234,8 @@ class Worker:
                 subscription = self._subscription
                 if not isinstance(subscription, LogSubscription):
                     continue
+                # Hand the subscription to the shared poll thread, until this worker needs its own thread again. A key function
+                # is user code that may block, so such a consumer keeps its own thread.
                 if not self._has_key_function and (poller := subscription.poller()) is not None:
                     yield partial(self.host.get_reader(poller).add, self, subscription)
                     has_slept = True
@@ -247,7 +253,8 @@ class Worker:
         return self._slots.late_threads.problem if hasattr(self, "_slots") else None
 
     def retire(self) -> None:
-        """Stops as ``stop`` does, but ``stop_timeout_s`` begins only with ``begin_stop_timeout``. Any thread may call both."""
+        """Stops the worker like the ``stop`` event, except that ``stop_timeout_s`` begins only when ``begin_stop_timeout`` is
+        called. Any thread may call both methods."""
         self._is_retiring = True
         if not self._must_finish_taken_records:
             with self.in_flight_lock as in_flight:
@@ -257,7 +264,8 @@ class Worker:
         self._has_stop_timeout_begun = True
 
     def needs_partitions(self) -> bool:
-        """Returns whether this worker stays in its group until its last run has ended."""
+        """Returns whether this worker must stay in its group until its last run has ended. That is so without an inbox, and
+        with ``at_most_once``."""
         return bool(self.consumer.topics) and (self.consumer.at_most_once or not self.consumer.inbox)
 
     def _is_stopping(self) -> bool:
@@ -270,22 +278,23 @@ class Worker:
     # Starting
 
     def _retry_until_servers_answer(self, action: Callable[[], T], *used: str) -> T | None:
-        """Calls ``action`` until database and broker answer it. Returns None if the worker stops before. An outage of the URLs
-        ``used`` is then over."""
+        """Calls ``action`` until the database and the broker are available for it, and returns its result. Returns None if the
+        worker stops first. On success, records that any outage of the URLs in ``used`` is over."""
         refusals = Refusals(self.store, self.group, self.group, "the start of a worker", self.host.connect)
         while self._count_loop_and_continue():
             try:
-                done = action()
+                result = action()
                 refusals.succeeded()
                 for url in used:
                     outages.back(url, self.group)
-                return done
+                return result
             except Exception as error:
                 broker_away = isinstance(error, PublishError) and (
                     error.blame is Blame.BROKER or error.reason in _PARTITION_AWAY
                 )
                 if not broker_away and not isinstance(error, StoreUnavailable) and fault_of(error) is None:
                     raise
+                # A database error may only mean that the tables are missing or of another release. Waiting would not fix that.
                 if misfit := schema.misfit(self.store, error, self.host.connect):
                     raise misfit from error
                 refusals.failed(self.broker.url if broker_away else self.store.url, error)
@@ -375,9 +384,9 @@ class Worker:
     def _note_topic_ids(self) -> None:
         if self._subscription is not None:
             topic_ids = self._subscription.topic_ids()
-            if anew := {topic for topic, id in topic_ids.items() if self._topic_ids.get(topic, id) != id}:
+            if recreated := {topic for topic, id in topic_ids.items() if self._topic_ids.get(topic, id) != id}:
                 with self.in_flight_lock as in_flight:
-                    in_flight.note_topics_recreated(anew)
+                    in_flight.note_topics_recreated(recreated)
             self._topic_ids |= topic_ids
             self._start_at = replace(self._start_at, known=self._start_at.known.union(topic_ids))
             self._maintenance.note_joined(self._broker_id, topic_ids)
@@ -388,7 +397,7 @@ class Worker:
         subscription = self._subscription
         assert subscription is not None
         self._raise_error_of_other_threads()
-        room = self.prepare_poll()
+        max_records = self.prepare_poll()
         with self.in_flight_lock as in_flight:
             must_rejoin = in_flight.take_rejoin_request()
             quiet_s = time.monotonic() - self._fetched_at if in_flight.has_full_partition() else math.inf
@@ -397,7 +406,9 @@ class Worker:
             self._rejoin_group()
             return
         try:
-            records = subscription.poll(room, min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S) if waits else 0.0)
+            records = subscription.poll(
+                max_records, min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S) if waits else 0.0
+            )
         except PublishError as error:
             self._rejoin_after_error(error)
             return
@@ -413,7 +424,8 @@ class Worker:
             self._maintenance.stall_detector.note_queue_message_age(oldest, subscription.state(oldest.origin.topic))
 
     def prepare_poll(self) -> int:
-        """Acknowledges, pauses and resumes. Returns how many records the next poll may fetch."""
+        """Acknowledges finished records, and pauses or resumes partitions. Returns how many records the next poll may fetch."""
+        # Reset the flag before reading the state, so that a request that arrives meanwhile causes another poll.
         self.needs_poll = False
         if (subscription := self._subscription) is None:
             return 0
@@ -422,8 +434,9 @@ class Worker:
         with self.in_flight_lock as in_flight:
             settled = in_flight.acknowledge()
             pause, resume = in_flight.choose_partitions_to_pause_and_resume()
-            room = in_flight.count_records_to_fetch(now_s := time.monotonic(), for_one_thread=for_one_thread)
+            max_records = in_flight.count_records_to_fetch(now_s := time.monotonic(), for_one_thread=for_one_thread)
             limits = is_queue and in_flight.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread)
+        # Call the subscription only after releasing the lock, which all consumers of the host share.
         if settled:
             subscription.ack(settled)
         if pause:
@@ -432,12 +445,13 @@ class Worker:
             subscription.resume(resume)
         if limits:
             cast(QueueSubscription, subscription).limit(limits)
-        return room
+        return max_records
 
     def take_records(self, records: list[Record]) -> None:
         if records:
             self._queue_records(records)
-        elif not self.needs_poll:  # else records may have been left for the next poll
+        elif not self.needs_poll:
+            # Otherwise records may have been left for the next poll, and the empty result does not mean idle.
             self._note_idle()
 
     def may_stay_with_reader(self) -> bool:
@@ -454,11 +468,13 @@ class Worker:
             on_wake()
 
     def _must_wake_up(self) -> bool:
-        """Is asked regularly while the poll thread sleeps."""
+        """Returns whether the sleeping poll thread must wake up: to stop, to poll, or to acknowledge. Called regularly during
+        the sleep."""
         return not self._count_loop_and_continue() or self.needs_poll or self._in_flight.has_settled()
 
     def _note_idle(self) -> None:
-        """Counts it as progress if nothing was there to read and nothing runs. A worker without partitions proves nothing."""
+        """Records an empty poll. It counts as progress if nothing is running either. A worker without partitions proves nothing
+        by an empty poll, so only its stall detection starts over."""
         with self.in_flight_lock as in_flight:
             if not in_flight.is_idle():
                 return
@@ -473,9 +489,10 @@ class Worker:
     def _queue_records(self, records: list[Record]) -> None:
         if (inherited := self._registration.inherited) is not None:
             records = list(map(inherited.adapt_record, records))
-        if self.consumer.reads_bands and any(one.origin.topic != self.consumer.bands[1] for one in records):
+        if self.consumer.reads_bands and any(record.origin.topic != self.consumer.bands[1] for record in records):
             self._maintenance.stall_detector.note_priority_message()
-        keys = list(map(self._ordering_key_of, records))  # not under the lock, since a format's key is user code
+        # Compute the keys before taking the lock, because a format's key function is user code.
+        keys = list(map(self._ordering_key_of, records))
         with self.in_flight_lock as in_flight:
             in_flight.take_in(records, keys)
         self._fetched_at = time.monotonic()
@@ -493,10 +510,11 @@ class Worker:
             raise self._shared.error
 
     def _rejoin_after_error(self, error: PublishError) -> None:
-        """Joins the group again after the broker took this member for dead, or the client broke. Messages in flight are
+        """Rejoins the group after the broker has declared this member dead, or the client has broken. Messages in flight are
         delivered again, to any member."""
         if error.reason == "fenced" and self._member is not None:
-            # Another process has this name. Each would throw the other one out of the group, again and again.
+            # Another process uses the same member name. Unless this one changes its name, the two would keep evicting each
+            # other from the group.
             taken, self._member = self._member, f"{self._member}-{uuid.uuid4().hex[:8]}"
             _log.warning("member_name_taken", consumer=self.group, member=taken, goes_on_as=self._member)
         else:
@@ -523,8 +541,11 @@ class Worker:
         with self.in_flight_lock as in_flight:
             in_flight.assign(partitions)
             in_flight.counts.note_assigned(partitions, for_long_runs=self._load_reporter.is_any_worker_busy())
-        self.prepare_poll()  # at once, or this very poll would bring records to a paused consumer
+        # Pause the new partitions right away if necessary. This callback runs inside a poll, which would otherwise deliver
+        # records to a paused consumer.
+        self.prepare_poll()
         self._note_topic_ids()
+        # The new records cannot run until the maintenance thread has read the other workers' start markers.
         self._shared.wake_maintenance()
 
     def _on_partitions_revoked(self, partitions: Sequence[Partition], lost: bool) -> None:
@@ -532,6 +553,8 @@ class Worker:
         until_s = time.monotonic() + (0.0 if self._in_flight.leaves_work_to_others else REVOKE_S)
         with self.in_flight_lock as in_flight:
             in_flight.drop_waiting_records(gone)
+        # Give the running batches a moment to finish, and acknowledge them while the partitions are still assigned. The next
+        # owner then need not read them again. That is impossible if the partitions are already lost.
         if not lost and self._subscription is not None:
             while self._has_records_in_flight(gone) and time.monotonic() < until_s:
                 time.sleep(_BUSY_POLL_S)
@@ -552,8 +575,8 @@ class Worker:
     # Stopping
 
     def _finish_taken_queue_messages(self, stop_timeout_s: float) -> float:
-        """Takes no more from queues, and handles what was taken while handlers are quick: a message that is given back has used
-        up a delivery. Returns the seconds that this took."""
+        """Stops fetching from queues, and handles the messages that were already fetched, as long as handlers are quick. Giving
+        a message back would use up one of its deliveries. Returns the seconds that this took."""
         subscription = self._subscription
         began_s = time.monotonic()
         if not isinstance(subscription, QueueSubscription) or (prefetch := self._in_flight.prefetch) is None:
@@ -572,8 +595,11 @@ class Worker:
         return min(most_s, time.monotonic() - began_s)
 
     def _shut_down(self, stop_timeout_s: float) -> None:
-        """Ends this worker, whatever fails meanwhile: its host may go on, and would report it as alive."""
+        """Shuts the worker down, and completes every step even if an earlier one fails. The host may keep running, and would
+        otherwise report this worker as alive."""
         with ExitStack() as at_last:
+            # The callbacks run in reverse order. The worker leaves the host last, because the host renews its leases until its
+            # handlers have ended.
             at_last.callback(self.host.remove_worker, self._maintenance)
             at_last.callback(self._load_reporter.report_to, None)
             at_last.callback(self._leave_group)
@@ -596,7 +622,8 @@ class Worker:
         with self.in_flight_lock as in_flight:
             in_flight.pause("stopping", True)
         while self.consumer.at_most_once and self._has_records_in_flight() and not self.problem() and has_time():
-            self._queue_records(self._poll_to_stay_in_group())  # they are acknowledged already
+            # These records are already acknowledged, so they would be lost unless this worker runs them.
+            self._queue_records(self._poll_to_stay_in_group())
             time.sleep(_BUSY_POLL_S)
         with self.in_flight_lock as in_flight:
             in_flight.stop()
@@ -611,14 +638,18 @@ class Worker:
         self._slots.close()
 
     def _hand_over_to_other_workers(self) -> None:
-        """Lets other workers go on with all keys but those of the last runs. It leaves a log's group, unless a run needs its
-        partition. A queue would only deliver the running messages again, so it retains these, and gives back the others."""
+        """Lets other workers continue with all keys except those of the runs that are still going on.
+
+        With a log broker, the worker leaves its group, unless a run needs its partition. A queue would only deliver the running
+        messages again, so the worker keeps those and gives back the others.
+        """
         subscription = self._subscription
         with self.in_flight_lock as in_flight:
             needs_partitions = in_flight.needs_partitions()
             settled = in_flight.acknowledge()
             running = [item.record.origin for work in in_flight.unsettled_work() for item in work.items]
-            if self._is_retiring:  # its last round, which gives them up, may be far off
+            # A retiring worker's last maintenance round, which releases the leased keys, may be a long way off.
+            if self._is_retiring:
                 in_flight.drop_waiting_keys()
         if subscription is not None and settled:
             subscription.ack(settled)

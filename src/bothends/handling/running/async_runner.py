@@ -34,22 +34,23 @@ async def _call_and_await(call: Callable[[], Any]) -> Any:
 
 @types.coroutine
 def _await_step_by_step(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> Generator[Any, Any, None]:
-    """Awaits a coroutine, and lets ``run(step, given)`` make each of its steps."""
+    """Awaits a coroutine, and executes each of its steps by calling ``run(step, value)``."""
     step: Callable[[Any], Any] = coroutine.send
-    given: Any = None
+    value: Any = None
     while True:
         try:
-            waited_for = run(step, given)
+            waited_for = run(step, value)
         except StopIteration:
             return
         finally:
-            given = None  # an error's traceback would refer to this frame, and so itself
+            # An exception's traceback refers to this frame, so keeping the exception here would create a reference cycle.
+            value = None
         try:
-            given = yield waited_for
+            value = yield waited_for
             step = coroutine.send
         except BaseException as error:
             step = coroutine.throw
-            given = error
+            value = error
 
 
 def _has_lost_transaction(guard: Guard) -> bool:
@@ -63,17 +64,17 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     contexts = (WatchedContext, AsyncBatchContext)
 
     cancelled = False
-    """Whether ``cancel`` has ended the current work, so that the handler is not taken for the cause."""
+    """Whether ``cancel`` has ended the current work item, so that the failure is not attributed to the handler."""
     cpu_s = 0.0
-    """The processor time of all its commands and handlers, without that of the loop's other tasks."""
+    """The CPU time of all this runner's commands and handlers, excluding the loop's other asyncio tasks."""
     _task: asyncio.Task[Any] | None = None
     _timeout: asyncio.Timeout | None = None
     """The timeout of the latest run."""
-    _timer: asyncio.TimerHandle | None = None
-    """Ends that run at its deadline, while it lasts."""
+    _timeout_handle: asyncio.TimerHandle | None = None
+    """The timeout handle that ends the current run at its deadline. None between runs."""
 
     async def drive(self, commands: Commands[None]) -> None:
-        """Does the same as ``Runner.drive``."""
+        """Executes ``commands``. This is the asynchronous version of ``SyncHandlerRunner.drive``."""
         self._task = asyncio.current_task()
         self.cancelled = False
         try:
@@ -89,16 +90,16 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             self._task = None
             await drive_async(self._end_loan(), _call_and_await)
 
-    def _measure_cpu_time(self, step: Callable[[Any], Any], given: Any) -> Any:
+    def _measure_cpu_time(self, step: Callable[[Any], Any], value: Any) -> Any:
         began_s = time.thread_time()
         try:
-            return step(given)
+            return step(value)
         finally:
             self.cpu_s += time.thread_time() - began_s
-            del given  # as in ``_await_step_by_step``
+            del value  # avoids a reference cycle, as in ``_await_step_by_step``
 
     def cancel(self) -> None:
-        """Ends the current work with Released, if there is any. Only the first call has an effect."""
+        """Cancels the current work item, if there is one, which then ends with Released. Only the first call has an effect."""
         if self._task is not None and not self.cancelled:
             self.cancelled = self._task.cancel()
 
@@ -120,25 +121,28 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             raise self._convert_cancellation() from error
 
     def _convert_cancellation(self) -> Released:
-        """Returns the error for a run that was cancelled. The task itself goes on, so that it can roll back."""
+        """Returns the Released error for a cancelled run, and uncancels the asyncio task so that it can still roll back."""
         task = asyncio.current_task()
         if task is not None:
             task.uncancel()
         return Released("the process is stopping, or the partition was given up")
 
     async def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
-        """Awaits a handler. It is cancelled at its timeout, so it names no culprits, and its work never goes to another thread.
+        """Awaits a handler, and returns its error or None. The handler is cancelled at its timeout, so it registers no culprits
+        with the clock thread, and its work item never moves to another thread.
 
-        Once it is cancelled, the errors of its clean-up and the state of its transaction are not its fault."""
+        After a cancellation, errors in the handler's cleanup and the state of its transaction are not attributed to it.
+        """
         if not self.permit.enter(()):
             raise Released("the process is stopping")
         timeout_s = self.config.consumer.timeout_s
         limit = self._timeout = asyncio.timeout(None)
         try:
             async with limit:
-                self._start_timer(timeout_s)
+                self._schedule_timeout(timeout_s)
                 try:
-                    # A task would have a context of its own too, at the cost of two iterations of the event loop.
+                    # Run the handler in a context of its own. An asyncio task would provide one too, but costs two iterations
+                    # of the event loop.
                     await _await_step_by_step(self._call_and_finish(call, orm), create_run_context(self.group, culprits).run)
                 finally:
                     self._end_run()
@@ -155,9 +159,9 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
         return HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}")
 
     def _end_run(self) -> None:
-        timer, self._timer = self._timer, None
-        if timer is not None:
-            timer.cancel()
+        timeout_handle, self._timeout_handle = self._timeout_handle, None
+        if timeout_handle is not None:
+            timeout_handle.cancel()
         self.permit.leave()
 
     async def _call_and_finish(self, call: Callable[[], Any], orm: Orm) -> None:
@@ -169,9 +173,10 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             if (finishing := orm.finish()) is not None:
                 await finishing
         finally:
-            if self.attached is not None and self.attached.guard.is_busy():  # for a task that the handler has left running
+            # An asyncio task that the handler has left running is still using the connection.
+            if self.attached is not None and self.attached.guard.is_busy():
                 if (scope := RUNNING.get()) is not None:
-                    scope.over = True  # so that the task sends no further statement
+                    scope.over = True  # so that the asyncio task sends no further statement
                     note_unfinished(scope.expected)
                 await self.attached.guard.wait_until_idle()
 
@@ -181,29 +186,31 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     def _is_overdue(self) -> bool:
         return self.cancelled or (self._timeout is not None and self._timeout.expired())
 
-    def _start_timer(self, seconds: float) -> None:
-        self._timer = asyncio.get_running_loop().call_later(seconds, self._expire_or_extend_timeout)
+    def _schedule_timeout(self, seconds: float) -> None:
+        self._timeout_handle = asyncio.get_running_loop().call_later(seconds, self._expire_or_extend_timeout)
 
     def _expire_or_extend_timeout(self) -> None:
         assert self._timeout is not None
         if more_s := self.permit.left_s():
-            self._start_timer(more_s)
+            self._schedule_timeout(more_s)
         else:
-            self._timer = None
+            self._timeout_handle = None
             self._timeout.reschedule(0)
 
     @contextmanager
     def _suspend_timeout(self) -> Iterator[None]:
-        if (timer := self._timer) is None:
+        if (timeout_handle := self._timeout_handle) is None:
             yield
             return
-        left_s = timer.when() - asyncio.get_running_loop().time()
-        timer.cancel()
+        left_s = timeout_handle.when() - asyncio.get_running_loop().time()
+        timeout_handle.cancel()
         try:
             yield
         finally:
-            if self._timer is timer:  # else a task has waited that its handler has left behind
-                self._start_timer(left_s)
+            # If the timeout handle has changed, the run is over, and the waiter was an asyncio task that its handler left
+            # behind.
+            if self._timeout_handle is timeout_handle:
+                self._schedule_timeout(left_s)
 
     async def wait_for(self, calls: Calls[Any]) -> Any:
         return await drive_async(calls, _call_and_await)

@@ -1,4 +1,4 @@
-"""Gives each run context variables of its own, and tells Sentry which runs have ended as dead letters."""
+"""Gives each run its own context variables, and reports runs that ended as dead letters to Sentry."""
 
 from __future__ import annotations
 
@@ -18,32 +18,35 @@ __all__ = ["create_run_context", "report_dead"]
 
 
 def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context:
-    """Returns the context for one run. The next message must not see what this one sets.
+    """Returns a ``contextvars`` context for one run, so that the next message does not see what this one sets.
 
-    A copy is not enough for libraries that store an object in their variable and change it in place."""
+    A plain copy is not enough for libraries that store an object in their variable and change it in place, so the decimal
+    context and Sentry's scopes are replaced too.
+    """
     context = copy_context()
     context.run(decimal.setcontext, decimal.getcontext().copy())
     if (reporting := sentry.active()) is not None:
         with sentry.guarded():
             scopes = _create_sentry_scopes(reporting, consumer, deliveries)
             context.run(reporting.enter, scopes)
-            if len(deliveries) == 1:  # a message of a call with several runs again before it is dead
+            if len(deliveries) == 1:  # after a failed batch call, each message runs again before it is dead
                 deliveries[0].scopes = scopes
     return context
 
 
 def report_dead(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[Delivery]) -> None:
-    """Reports those that are dead letters now, each in the scopes of its last run. Their outcomes must be committed."""
-    for one in deliveries:
-        scopes, one.scopes = one.scopes, None
-        error, one.error = one.error, None
-        if one.outcome in (Outcome.DEAD, Outcome.CONFLICT):
-            reason, said, fingerprint = one.why
+    """Reports the messages that have become dead letters to Sentry, each in the scopes of its last run. Their outcomes must
+    have been committed."""
+    for delivery in deliveries:
+        scopes, delivery.scopes = delivery.scopes, None
+        error, delivery.error = delivery.error, None
+        if delivery.outcome in (Outcome.DEAD, Outcome.CONFLICT):
+            reason, error_text, fingerprint = delivery.why
             with sentry.guarded():
-                scopes = scopes or _create_sentry_scopes(reporting, consumer, [one])
-                reporting.dead(scopes, reason, said if error is None else error, f"{consumer} {reason} {fingerprint}")
-        if one.on_dead is not None and one.outcome is Outcome.DEAD:
-            _report_failed_on_dead(reporting, consumer, one.on_dead)
+                scopes = scopes or _create_sentry_scopes(reporting, consumer, [delivery])
+                reporting.dead(scopes, reason, error_text if error is None else error, f"{consumer} {reason} {fingerprint}")
+        if delivery.on_dead is not None and delivery.outcome is Outcome.DEAD:
+            _report_failed_on_dead(reporting, consumer, delivery.on_dead)
 
 
 def _report_failed_on_dead(reporting: sentry.Sentry, consumer: str, call: OwedCall) -> None:
@@ -63,7 +66,7 @@ def _create_sentry_scopes(reporting: sentry.Sentry, consumer: str, deliveries: S
 
 
 def _get_handler_name(delivery: Delivery) -> str | None:
-    """Returns the dotted name of the handler, or of the task of Django that it runs."""
+    """Returns the dotted name of the handler, or of the Django task that it runs."""
     if delivery.handler is None or delivery.message is None:
         return None
     if delivery.message.type == TASK_TYPE:

@@ -1,4 +1,4 @@
-"""Notices statements that a handler sends on a connection that Django has opened. They commit without the inbox row."""
+"""Detects statements that a handler sends on one of Django's own connections. Those commit independently of the inbox row."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ _LIBRARY_PACKAGES = ("asgiref", "bothends", "contextlib", "django")
 
 
 def is_write(sql: object) -> bool:
-    """Returns whether a statement changes rows by its own words. One that is no text counts as a write."""
+    """Returns whether a statement is a write, judging by its text alone. A statement that is not a string counts as a write."""
     return not isinstance(sql, str) or _WRITE.match(sql, 0, _READ_CHARS) is not None
 
 
 def is_setting(sql: object) -> bool:
-    """Returns whether a statement changes a setting by its own words."""
+    """Returns whether a statement changes a session setting, judging by its text alone."""
     return isinstance(sql, str) and _SETTING.match(sql, 0, _READ_CHARS) is not None
 
 
 def warn(text: str) -> None:
-    """Warns once for the line of code that has called Django."""
+    """Issues a RuntimeWarning for the line of application code that called Django, once per line."""
     frame = sys._getframe(1)
     while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARY_PACKAGES:
         frame = frame.f_back
@@ -52,13 +52,15 @@ def _warn_of_outside_write(_alias: str, sql: object) -> None:
 
 
 JUDGE: ContextVar[Callable[[str, object], None]] = ContextVar("bothends_django_judge", default=_warn_of_outside_write)
-"""Gets the alias and the text of each statement before it is sent. ``bothends.django`` sets one that refuses."""
+"""The function that checks each statement on Django's own connections before it is sent, given the alias and the SQL. The
+default warns about writes, and ``bothends.django`` sets one that refuses them."""
 
 
 def watch(connection: Any, wrapper: Callable[..., Any]) -> None:
     """Lets ``wrapper`` see the statements of a connection that Django has opened itself."""
     if wrapper not in connection.execute_wrappers and not hasattr(connection, "bothends_driver"):
-        connection.execute_wrappers.insert(0, wrapper)  # an open execute_wrapper() block removes the last one
+        # Insert at the front, because an open ``execute_wrapper()`` block removes the last wrapper when it ends.
+        connection.execute_wrappers.insert(0, wrapper)
 
 
 def _check_and_execute(execute: Callable[..., Any], sql: object, params: object, many: bool, context: dict[str, Any]) -> Any:

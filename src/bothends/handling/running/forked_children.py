@@ -10,9 +10,9 @@ __all__ = ["end_if_forked"]
 
 
 def end_if_forked(process: int) -> None:
-    """Ends this process if it is a child that a handler has forked and not ended. Must be called while an error of the
-    handler, if any, is being raised. The child must neither go on as a worker nor close connections, which belong to the
-    parent."""
+    """Exits the current process if it is a child that a handler has forked and not ended. ``process`` is the worker's process
+    id. If the handler raised, this must be called while that error is propagating. The child must neither continue as a worker
+    nor close the connections, which belong to the parent."""
     if os.getpid() == process:
         return
     error = sys.exception()

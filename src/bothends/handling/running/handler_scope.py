@@ -40,7 +40,8 @@ __all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope"]
 
 
 class ScopeRunner(Protocol):
-    """What a scope needs of its runner. On an asynchronous one the methods return coroutines."""
+    """The part of a runner's interface that a ``HandlerScope`` uses. On an asynchronous runner the methods return
+    coroutines."""
 
     is_async: ClassVar[bool]
     config: ConsumerConfig
@@ -58,17 +59,19 @@ class ScopeRunner(Protocol):
 
 
 class HandlerScope:
-    """The scope of an ordinary handler."""
+    """Implements the ``ctx`` of an ordinary handler for one run: its session, its connection, ``emit``, timers and
+    ``reply``."""
 
     begun = True
     """Whether the handler has a transaction."""
     failed: BaseException | None = None
     """An error that fails the run even if the handler catches it: that of ``begin``, an outage, or an unknown outcome."""
     over = False
-    """Set after the handler has returned, so that tasks it has left running cannot write in another message's transaction."""
+    """Set after the handler has returned, so that asyncio tasks and threads that it has left running cannot write in another
+    message's transaction."""
     has_used_transaction = False
-    """Whether the handler has taken its session or connection, or has left something for the commit. Statements that reach
-    the connection in another way are counted by its guard."""
+    """Whether the handler has accessed its session or connection, or has left something to be written at the commit. Statements
+    that reach the connection in another way are counted by the connection's guard."""
     requests: RunRequests | None = None
     _replied = False
 
@@ -81,14 +84,15 @@ class HandlerScope:
         self._deliveries: Sequence[Delivery] = (delivery,)
         self._emitted_count = 0
         self.expected: list[tuple[str, Any]] = []
-        """The coroutines that the handler has got and must await, each with the name of its call."""
+        """The coroutines that the handler has received and must await, each with the name of the call that returned it."""
 
     @property
     def delivery(self) -> Delivery:
         return self._delivery
 
     def own(self, steps: Steps[Any]) -> Any:
-        """Runs statements of this package on the worker's connection: in the run's transaction, or alone before it."""
+        """Executes statements of bothends itself on the worker's connection: in the run's transaction, or outside a transaction
+        if none has begun."""
         self.has_used_transaction = True
         return self.runner.ask(steps, cast("Executor", self._attached.connection))
 
@@ -125,9 +129,9 @@ class HandlerScope:
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
-        made = self._make_next_row(event, arguments)
-        self._buffer_outbox_row(made)
-        return made.id
+        row = self._make_next_row(event, arguments)
+        self._buffer_outbox_row(row)
+        return row.id
 
     def set_timer(self, call: TimerCall, source: str | None = None) -> Any:
         return set_on(self._require_timers(source), self.connection(), call, self._make_next_row(call.event, call.options))
@@ -151,12 +155,13 @@ class HandlerScope:
             raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): there is no transaction yet; read with ctx.reading()")
 
     def _make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
-        made = self._make_row(self._delivery, self._emitted_count, event, arguments)
-        self._emitted_count += 1  # even if a savepoint takes the event back, so that the next run gives the same ids
-        return made
+        row = self._make_row(self._delivery, self._emitted_count, event, arguments)
+        # Count the event even if a savepoint later takes it back, so that the next run derives the same ids.
+        self._emitted_count += 1
+        return row
 
     def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
-        """Returns the next outbox row of ``cause``, which is one of this call's messages."""
+        """Builds the next outbox row for an event that is caused by ``cause``, one of this call's messages."""
         return self._make_next_row(event, arguments)
 
     def _make_row(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> OutboxRow:
@@ -167,7 +172,7 @@ class HandlerScope:
             if arguments.get(name) is None:
                 arguments[name] = inherited
         outbox = consumer.service.outbox
-        made = outbox_row(
+        row = outbox_row(
             event,
             source=outbox.source,
             default_topic=f"{consumer.service.name}.events",
@@ -176,10 +181,10 @@ class HandlerScope:
             format=outbox.format,
             **{"derived_id": derived_id(message.source, message.id, self.runner.config.id_name, ordinal), **arguments},
         )
-        outbox.check(made)
+        outbox.check(row)
         if (spans := traces.active()) is not None:
-            spans.create(made, message)
-        return made
+            spans.create(row, message)
+        return row
 
     def reply(self, answer: object) -> None:
         self._require_handler_running("reply()")
@@ -189,24 +194,24 @@ class HandlerScope:
             raise EffectNotAllowed("ctx.reply in the handler of an event, which has no caller: declare its class with @command")
         if self._replied:
             raise second_reply()
-        made = reply_row(answer)
-        self.runner.config.consumer.service.outbox.check_reply(made)
-        self._buffer_outbox_row(ReplyRow(**asdict(made) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery)))
+        row = reply_row(answer)
+        self.runner.config.consumer.service.outbox.check_reply(row)
+        self._buffer_outbox_row(ReplyRow(**asdict(row) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery)))
         self._replied = True
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:
         self._attached.guard.emitted.append(row)
 
     def waiting(self) -> list[str]:
-        """Returns the commands that this handler must not ``ask``."""
+        """Returns the command types that this handler must not ``ask``, because their consumers are waiting for it."""
         return waiting_commands(self.runner.config.consumer, self._delivery)
 
     def has_recorded(self, consumer: str, source: str, id: str) -> bool:
         """Returns whether the worker has written this inbox row for the present run."""
-        own = self.runner.config.consumer
+        own_consumer = self.runner.config.consumer
         return (
-            own.name == consumer
-            and own.inbox
+            own_consumer.name == consumer
+            and own_consumer.inbox
             and self.begun
             and not self.over
             and any(delivery.name == (source, id) for delivery in self._deliveries)
@@ -214,7 +219,8 @@ class HandlerScope:
 
 
 class BatchHandlerScope(HandlerScope):
-    """The scope of a batch handler. Each event that it emits belongs to one of the messages, its cause."""
+    """Implements the ``ctx`` of a batch handler for one call. Each event that the handler emits belongs to one of the messages,
+    its cause."""
 
     def __init__(
         self, runner: ScopeRunner, attached: AttachedConnection[Connection | AsyncConnection], deliveries: Sequence[Delivery]
@@ -228,15 +234,17 @@ class BatchHandlerScope(HandlerScope):
 
     def _make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
         index, ordinal = self._causes.look_up(arguments.pop("cause"))
-        made = self._make_row(self._deliveries[index], ordinal, event, arguments)
+        row = self._make_row(self._deliveries[index], ordinal, event, arguments)
         self._causes.count(index)
-        return made
+        return row
 
 
 class EffectsScope(HandlerScope):
-    """The scope of a handler with ``effects=True``. ``enter`` begins the transaction, and returns its connection. Until
-    then the runner needs one only for each statement of ``once``, and for ``reading``. On an asynchronous runner ``begin`` and
-    ``once`` return coroutines."""
+    """Implements the ``ctx`` of a handler with ``effects=True``, which starts without a transaction.
+
+    ``enter`` begins the transaction and returns its connection. Until then the runner needs a connection only for each
+    statement of ``once``, and for ``reading``. On an asynchronous runner ``begin`` and ``once`` return coroutines.
+    """
 
     def __init__(
         self,
@@ -287,7 +295,10 @@ class EffectsScope(HandlerScope):
         return super().own(steps) if self.begun else self.runner.ask(steps, self)
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:
-        (self._attached.guard.emitted if self.begun else self.rows_added).append(row)
+        if self.begun:
+            self._attached.guard.emitted.append(row)
+        else:
+            self.rows_added.append(row)
 
     def _require_no_transaction(self, what: str) -> None:
         self._require_handler_running(what)
@@ -333,11 +344,13 @@ class EffectsScope(HandlerScope):
             raise
 
     def _find_reason_to_refuse_call(self, name: str) -> Exception | None:
-        """Returns why a call must not begin: it could come after those of later messages, or before those of earlier ones."""
-        why = self.runner.permit.void()  # first, since it speaks of other work once the handler has returned
+        """Returns the error with which a ``ctx.once`` call must be refused, or None. A call is refused once the handler has
+        returned or the run is out of date, because it could then be out of order with the calls of other messages."""
+        # Read this before ``over``. Once the handler has returned, the permit describes another work item.
+        void_reason = self.runner.permit.void()
         if self.over:
             return self._build_too_late_error(f"once({name!r})")
-        return None if why is None else RunIsVoid(why)
+        return None if void_reason is None else RunIsVoid(void_reason)
 
     def _acquire_connection(self) -> Calls[AttachedConnection[Connection | AsyncConnection]]:
         """Gets the connection for statements before ``begin``. ``runner.release_connection`` must follow."""
@@ -351,13 +364,14 @@ class EffectsScope(HandlerScope):
             raise
 
     def _note_outage(self, error: Exception) -> None:
-        """Gets the error of a statement on the worker's connection before ``begin``. Only such errors can show an outage:
-        others come from the systems that the handler calls."""
+        """Fails the run as a database outage if ``error`` shows one. ``error`` must come from a statement on the worker's
+        connection before ``begin``. Any other error comes from the systems that the handler calls."""
         if cannot_work(error):
             self.failed = StoreUnavailable(f"the database cannot do its work: {describe_error(error, self._delivery.hide)}")
 
     def execute(self, wanted: Sql | Pause | Callable[[], Any], /) -> Any:
-        """Does one step of ``ctx.once``. Its statements run on the worker's connection, while no transaction is open."""
+        """Executes one step of ``ctx.once``: a statement, a pause, or the user's call. Statements run on the worker's
+        connection, outside a transaction."""
         return self.runner.wait_for(self._execute_once_step(wanted))
 
     def _execute_once_step(self, wanted: Sql | Pause | Callable[[], Any]) -> Calls[Any]:
@@ -376,7 +390,8 @@ class EffectsScope(HandlerScope):
                 with attached.guard.allow_statements():
                     return (yield partial(attached.connection.execute, wanted))
             except Exception as error:
-                if fault_of(error) is StoreFault.CONTENTION:  # of this statement, not of the handler's: it costs no attempt
+                # The statement of ``ctx.once`` lost against a lock, not one of the handler's, so this must not use a retry.
+                if fault_of(error) is StoreFault.CONTENTION:
                     attached.guard.contended = error
                 self._note_outage(error)
                 raise
@@ -430,12 +445,15 @@ class EffectsScope(HandlerScope):
         return self._attached.orm.given(self._attached.connection.driver)
 
     def _blocks_request(self, command: str, reply_to: str) -> bool:
-        blocked = self.runner.permit.blocked_consumers() if self._is_reading else ()  # a task may outlive the block
-        return any(command in one.handlers or (one.built_in and reply_to in one.topics) for one in blocked)
+        """Returns whether asking ``command`` now would deadlock, because its consumer or the consumer of its reply needs the
+        connection that ``ctx.reading()`` is using."""
+        # An asyncio task that was started inside the block may outlive it, so check that the block is still open.
+        blocked = self.runner.permit.blocked_consumers() if self._is_reading else ()
+        return any(command in consumer.handlers or (consumer.built_in and reply_to in consumer.topics) for consumer in blocked)
 
     def _end_read_transaction(self) -> Calls[None]:
-        """Ends the transaction of ``ctx.reading()``, even if it is cancelled meanwhile. If that fails, the connection is never
-        lent again: it may be read-only still, or known to the ORM."""
+        """Ends the transaction of ``ctx.reading()``, even if the handler is cancelled meanwhile. If that fails, the connection
+        is never lent again, because it may still be read-only or in use by the ORM."""
         self._is_reading = False
         BLOCKS.set(None)
         try:
@@ -443,7 +461,7 @@ class EffectsScope(HandlerScope):
         except BaseException:
             try:
                 yield from self._roll_back_read_transaction()
-            except BaseException:  # the first error tells more
+            except BaseException:  # raise the first error, which is more informative
                 self._attached.guard.left_session_state = True
             raise
 

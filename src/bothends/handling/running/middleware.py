@@ -119,10 +119,10 @@ def _apply_async_middleware(middleware: Callable[..., Any], call_next: Callable[
         result = middleware(event, ctx, record_and_call_next)
         if result is not None and inspect.isawaitable(result):  # a plain function may return the result of call_next
             result = await result
-        for one in called:
-            if inspect.getcoroutinestate(one) != inspect.CORO_CLOSED:
-                if inspect.getcoroutinestate(one) == inspect.CORO_CREATED:
-                    one.close()
+        for coroutine in called:
+            if inspect.getcoroutinestate(coroutine) != inspect.CORO_CLOSED:
+                if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+                    coroutine.close()
                 raise ConfigError(
                     f"middleware {name_of(middleware)} did not await call_next(event, ctx), so the handler has not run within "
                     f"it; write: return await call_next(event, ctx)"

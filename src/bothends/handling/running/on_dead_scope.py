@@ -13,10 +13,11 @@ __all__ = ["OnDeadScope"]
 
 
 class OnDeadScope(HandlerScope):
-    """The scope of an ``on_dead`` function."""
+    """Implements the ``ctx`` of an ``on_dead`` function, which runs in the transaction that stores the dead letter."""
 
     def _make_row(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> OutboxRow:
-        """Counts down from -1. A handler counts up from 0, so a redrive that succeeds derives none of these ids."""
+        """Builds the outbox row of an emitted event, with ordinals that count down from -1. A handler's ordinals count up from
+        0, so a later redrive derives none of the same event ids."""
         return super()._make_row(delivery, -1 - ordinal, event, arguments)
 
     def begin(self) -> NoReturn:

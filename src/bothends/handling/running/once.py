@@ -39,7 +39,7 @@ RESULT_MAX = 900_000
 """Most bytes of a stored result."""
 _WAIT_S = 0.1
 _UNFIT = "its result does not fit result=: "
-"""Begins the stored error of a call that has returned."""
+"""The prefix of the stored error if a call has returned, but its result could not be encoded."""
 _QUOTED_MAX = 300
 _KEY_NAMESPACE = uuid.UUID("5f0c9d4e-6c2b-5d0e-9d52-3c8a1c1f7b11")
 
@@ -47,12 +47,12 @@ IfUnknown = Literal["hold", "repeat"] | Callable[[str], Any]
 
 
 class RunIsVoid(StoreUnavailable):
-    """The run is out of date, so it begins no call."""
+    """Raised instead of starting a ``ctx.once`` call when the run is out of date, for example after a failover."""
 
 
 def effect_key(consumer: str, source: str, id: str, name: str) -> str:
-    """Returns the idempotency key for a call to which the handler gives none: the same on every run of the message
-    (UUIDv5)."""
+    """Returns the default idempotency key of a ``ctx.once`` call. It is a UUIDv5 that is the same in every run of the
+    message."""
     return str(uuid.uuid5(_KEY_NAMESPACE, "\n".join((consumer, source, id, name))))
 
 
@@ -70,21 +70,22 @@ class Effects:
     consumer: int
     """The consumer's number."""
     consumer_name: str
-    """Its consumer group, which stays the same when it is renamed."""
+    """The consumer's group name, which stays the same when the consumer is renamed."""
     source: str
     message_id: str
     worker: str
-    """Must name this process and no other, past or present."""
+    """An id of this process that no other process, past or present, has."""
     lease_s: float
     """After so many seconds without a renewal, "in progress" counts as unknown."""
     hide: Callable[[str], str] = str
     """Redacts the text of an error."""
     calling: Callable[[EffectKey], AbstractContextManager[object]] = nullcontext
-    """Surrounds each call until its outcome is stored, which may wait for a connection. Its lease must be renewed meanwhile."""
+    """Returns a context manager that is entered for each call until its outcome is stored, which may wait for a connection. It
+    must keep the call's lease renewed."""
     timeout_s: float = 0.0
-    """Most seconds for which a refused call waits for the other calls of its run."""
+    """The maximum seconds that a refused call waits for the other calls of its run."""
     waiting: list[None] = field(default_factory=list)
-    """Counts the calls of all runs of the consumer that wait for another worker's lease."""
+    """Has one entry for each call, in all runs of the consumer, that is waiting for another worker's lease."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
     retains_doubt: bool = False
@@ -93,7 +94,7 @@ class Effects:
     """Ties the calls to the message's key, for ``bothends erase``."""
     _repeated_names: set[str] = field(default_factory=set)
     answered: set[str] = field(default_factory=set)
-    """The names of the calls that this run has made, and that have returned or were refused for good."""
+    """The names of this run's calls that have returned or were permanently refused."""
     _used_names: set[str] = field(default_factory=set)
     _running_names: set[str] = field(default_factory=set)
 
@@ -107,9 +108,11 @@ class Effects:
         if_unknown: IfUnknown,
         refusal: Callable[[], Exception | None] = lambda: None,
     ) -> _Script:
-        """Makes the call, or returns its stored result. The connection must be in no transaction. ``refusal`` is asked just
-        before the call. Raises what it returns, what ``call`` raises, EffectNotAllowed, and OutcomeUnknown
-        (``if_unknown="hold"``)."""
+        """Makes the call, or returns its stored result. The connection must not be in a transaction.
+
+        ``refusal`` is called just before the call, and any error that it returns is raised. Also raises the errors of ``call``,
+        EffectNotAllowed, and OutcomeUnknown (with ``if_unknown="hold"``).
+        """
         self._check_name_and_key(name, key)
         _check_signature(name, call)
         codec: Codec = codec_for(result)  # type: ignore[arg-type]
@@ -122,7 +125,7 @@ class Effects:
                 return _decode_result(codec, stored, name)
             run = stored
         if (refused := refusal()) is not None:
-            may_have_happened = run > 1 and if_unknown == "repeat"  # in an earlier run
+            may_have_happened = run > 1 and if_unknown == "repeat"  # an earlier run may have made the call
             yield from self._refuse_call(
                 effect, run, EffectState.UNKNOWN if may_have_happened else EffectState.NOT_SENT, refused
             )
@@ -131,17 +134,18 @@ class Effects:
         self._running_names.add(name)
         try:
             with self.calling(effect):
-                made: bytes = yield from self._call_and_store_outcome(effect, wanted_key, call, codec, run)
+                encoded: bytes = yield from self._call_and_store_outcome(effect, wanted_key, call, codec, run)
         finally:
             self._running_names.discard(name)
         self.unknown.pop(name, None)
-        return _decode_result(codec, made, name)
+        return _decode_result(codec, encoded, name)
 
     def _record_call_started(self, effect: EffectKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
 
     def _refuse_call(self, effect: EffectKey, run: int, state: EffectState, refused: Exception) -> _Script:
-        """Raises ``refused``, but only after the run's other calls: the handler's end would leave their outcome unknown."""
+        """Records that a call was refused, and raises ``refused``. It first waits for the run's other calls, whose outcome
+        would be unknown if the handler ended now."""
         with self.calling(effect):
             yield from self._record_call_failed(effect, run, state, str(refused))
         for _ in range(math.ceil(self.timeout_s / _WAIT_S)):
@@ -153,8 +157,9 @@ class Effects:
     def _resume_earlier_call(
         self, effect: EffectKey, key: str, if_unknown: IfUnknown, codec: Codec
     ) -> Generator[Any, Any, int | bytes]:
-        """Returns the stored result of a known effect, or the number of this run if it may make the call now."""
-        kind: Literal["hold", "repeat", "find_out"] = "find_out" if callable(if_unknown) else if_unknown
+        """Handles a call that an earlier run has already recorded. Returns its stored result, or the number of this run if this
+        run may make the call now."""
+        policy: Literal["hold", "repeat", "find_out"] = "find_out" if callable(if_unknown) else if_unknown
         while True:
             row: EffectRow | None = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
             if row is None:  # an operator has deleted the row meanwhile
@@ -169,7 +174,7 @@ class Effects:
                     f"ctx.once({effect.name!r}) was called with the idempotency key {row.key!r} before, and with {key!r} now: "
                     f"derive the key from the event alone, so that every run gives the same one"
                 )
-            move = next_move(EffectState(row.state), leased=row.leased, if_unknown=kind)
+            move = next_move(EffectState(row.state), leased=row.leased, if_unknown=policy)
             if move is EffectMove.RETURN:
                 return _require_stored_result(row, effect.name)
             if move is EffectMove.WAIT:
@@ -187,13 +192,13 @@ class Effects:
                 if self.retains_doubt and EffectState(row.state) in (EffectState.UNKNOWN, EffectState.IN_PROGRESS):
                     self._repeated_names.add(effect.name)
                 return claimed
-            found = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)
-            if found is NotDone.NOT_DONE:
+            result = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)
+            if result is NotDone.NOT_DONE:
                 return claimed
-            return (yield from self._store_result(effect, _encode_result(codec, found, effect.name)))
+            return (yield from self._store_result(effect, _encode_result(codec, result, effect.name)))
 
     def _wait_for_other_worker(self, effect: EffectKey, leased: EffectRow) -> _Script:
-        """Waits until the other worker's call has ended, or its lease."""
+        """Waits until another worker's call has ended or its lease has expired."""
         row: EffectRow | None = leased
         self.waiting.append(None)
         try:
@@ -236,10 +241,10 @@ class Effects:
                 yield from self._record_call_failed(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
                 raise
             # A timeout, a lost connection, a bug after the answer: the effect may have happened.
-            said = (_UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
+            error_text = (_UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
             if effect.name in self.unknown:
-                self.unknown[effect.name] = _build_unknown_outcome_error(effect.name, key, said)
-            yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, said)
+                self.unknown[effect.name] = _build_unknown_outcome_error(effect.name, key, error_text)
+            yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, error_text)
             raise
         return (yield from self._store_result(effect, stored))
 
@@ -263,7 +268,8 @@ class Effects:
 
 
 def _check_signature(name: str, call: Callable[[str], Any]) -> None:
-    """Refuses a function that cannot take the key, before its TypeError could be taken for an unknown outcome."""
+    """Raises EffectNotAllowed if ``call`` cannot take the idempotency key as its argument. Otherwise its TypeError would be
+    mistaken for an unknown outcome."""
     if type(call) is FunctionType and call.__code__.co_argcount == 1 and not call.__code__.co_kwonlyargcount:
         return  # ``inspect.signature`` costs as much as a statement
     try:

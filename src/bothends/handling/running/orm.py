@@ -1,9 +1,9 @@
 """Defines how an ORM works on the worker's connection, inside the worker's transaction.
 
+A handler with ``effects=True`` may use several connections in one run, and has none in between.
+
 connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ finish ─▶ release ─▶ COMMIT or ROLLBACK ─▶ leave ─▶ give_back
                  or borrow               └──────── for each handler ────────┘
-
-A handler with ``effects=True`` may meet several connections in one run, and has none between them.
 """
 
 from __future__ import annotations
@@ -21,46 +21,53 @@ Done: TypeAlias = Awaitable[None] | None
 
 
 class Orm:
-    """Stands for no ORM: handlers use the driver's connection. Each runner has an object of its own.
+    """The base class of the adapters that let an ORM work in the worker's transaction. It also serves as the adapter for no
+    ORM, where handlers use the driver's connection. Each runner has its own instance.
 
-    An implementation must never commit, roll back or close the connection."""
+    An implementation must never commit, roll back or close the connection.
+    """
 
     def connection_class(self, guarded: type[Guard]) -> type[Guard]:
         """Returns the class of the connection. A subclass of ``guarded`` may open it with options that the ORM needs."""
         return guarded
 
     def attach(self, driver: object) -> Done:
-        """Takes the new connection. No transaction is open. Each handler finds the connection as this leaves it."""
+        """Sets the ORM up on a newly opened connection. No transaction is open. Each handler finds the connection in the state
+        in which this leaves it."""
         return None
 
     def attachment(self) -> object:
-        """Returns what ``attach`` has made for the connection, and another runner needs to use it."""
+        """Returns the object that ``attach`` has created for the connection, which another runner needs in order to use that
+        connection."""
         return None
 
     def borrow(self, driver: object, attachment: object) -> None:
-        """Takes a connection to which an ORM of the same service was attached. No transaction is open."""
+        """Takes over a connection to which another runner's adapter for the same service was attached. No transaction is
+        open."""
 
     def give_back(self) -> None:
-        """Learns that the connection is another runner's now. No transaction is open."""
+        """Called when the connection is returned to the pool for other runners. No transaction is open."""
 
     def enter(self) -> Done:
         """Joins the open transaction before a handler uses it. May be repeated within one transaction."""
         return None
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
-        """Returns what to call in place of a handler and its middleware. With ``effects=True`` it begins before ``enter``."""
+        """Wraps the call of a handler and its middleware, and returns the wrapper. With ``effects=True`` the wrapper starts
+        before ``enter`` is called."""
         return call
 
     def shows_outage(self, error: BaseException) -> bool:
-        """Returns whether the error says that a connection which the ORM opens itself to the consumer's database has failed."""
+        """Returns whether the error shows that one of the ORM's own connections to the consumer's database has failed."""
         return False
 
     def restore(self) -> Done:
-        """Repeats the settings of ``attach``, after the worker has reset those of a handler. The transaction is open."""
+        """Applies the settings of ``attach`` again, after the worker has reset the settings that a handler changed. The
+        transaction is open."""
         return None
 
     def session(self) -> object:
-        """Returns ``ctx.session``, the same until ``release``."""
+        """Returns ``ctx.session``, which is the same object until ``release``."""
         raise ConfigError("ctx.session needs Service(session_factory=sessionmaker()); without one use ctx.connection")
 
     def given(self, driver: object) -> object:
@@ -68,17 +75,18 @@ class Orm:
         return driver
 
     def finish(self) -> Done:
-        """Writes what a handler has left pending. Called only if it has returned; this is part of its run, and may fail it."""
+        """Flushes the changes that a handler has left pending. Called only if the handler returned without an error. This is
+        part of the handler's run, and can make it fail."""
         return None
 
     def release(self) -> Done:
-        """Drops what belongs to one handler's run, or to one ``ctx.reading()``, however that has ended."""
+        """Discards the state of one handler's run, or of one ``ctx.reading()`` block, however it ended."""
         return None
 
     def leave(self, *, committed: bool) -> Done:
-        """Leaves the transaction, which the worker has ended."""
+        """Called after the worker has committed or rolled back the transaction."""
         return None
 
     def detach(self) -> None:
-        """Learns that the connection is closed, and this object is not used again. If that has ended a transaction,
-        ``leave`` was not called for it."""
+        """Called after the connection was closed; this object is not used again. If closing ended a transaction, ``leave`` was
+        not called for it."""

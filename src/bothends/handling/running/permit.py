@@ -1,4 +1,5 @@
-"""Defines what a runner asks of the thread that has given it work. Nothing else reaches a runner from outside."""
+"""Defines the interface through which a runner asks its worker what it may do. Nothing else influences a runner from
+outside."""
 
 from __future__ import annotations
 
@@ -16,12 +17,14 @@ __all__ = ["Permit"]
 
 
 class Permit:
-    """Allows everything, as the test kit and the explorer need. A worker's is in ``worker/slot_permit.py``.
+    """Tells a runner whether it may begin a handler and commit. This base class allows everything, as the test kit and the
+    explorer need. The worker's implementation is in ``worker/slot_permit.py``.
 
-    No method may block, since a coroutine's runner calls them on its event loop."""
+    No method may block, because an asynchronous runner calls them on its event loop.
+    """
 
     def connected(self, guard: Guard, driver: object) -> Steps[None]:
-        """Runs on each new connection, before any transaction."""
+        """Yields the statements to execute on each new connection, before any transaction."""
         yield from ()
 
     def disconnected(self) -> None:
@@ -32,44 +35,47 @@ class Permit:
         return ()
 
     def may_begin(self) -> bool:
-        """Returns False if no more handlers may be called, as when a partition of the work was taken away."""
+        """Returns False if no more handlers may be called, for example because a partition of the work item was revoked."""
         return self.may_commit()
 
     def begin(self) -> bool:
-        """Notes that a handler is called, which may then finish without its partition. Returns False if it must not be."""
+        """Records that a handler is about to be called, after which it may finish even if its partition is revoked. Returns
+        False if it must not be called."""
         return True
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
-        """Notes that user code begins to run for these messages. Returns False if it must not, since the time to stop is
-        over, or too many handlers are stuck."""
+        """Records that user code is about to run for these messages. Returns False if it must not, because the stop timeout has
+        expired or too many handlers are stuck."""
         return True
 
     def leave(self) -> bool:
-        """Notes that the user code has returned. Returns False if that is too late: the work has gone to another thread."""
+        """Records that the user code has returned. Returns False if it was too late, and the work item has gone to another
+        thread."""
         return True
 
     def left_s(self) -> float:
-        """Returns the seconds that user code has after its deadline, because another handler has blocked it."""
+        """Returns the extra seconds that user code is granted after its deadline, because another handler has blocked it."""
         return 0.0
 
     def may_commit(self) -> bool:
-        """Returns False if the work must be given back, as when the time to stop is over."""
+        """Returns False if the work item must be given back instead of being committed, for example after the stop timeout."""
         return True
 
     def void(self) -> str | None:
-        """Returns why the work is out of date, as after a failover, or None. No call of ``ctx.once`` may begin then."""
+        """Returns why the work item is out of date, for example after a failover, or None. No ``ctx.once`` call may begin
+        then."""
         return None
 
     def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
-        """Surrounds a call of ``ctx.once``, whose lease must be renewed meanwhile. It must pass the call's error on as it is;
-        ``contextmanager`` assigns to the error, which a frozen dataclass refuses."""
+        """Returns a context manager for the duration of a ``ctx.once`` call, which keeps the call's lease renewed. It must pass
+        the call's error on unchanged: ``contextmanager`` assigns to the error, which a frozen dataclass refuses."""
         return nullcontext()
 
     def exclude(self, wanted: Exclusive) -> Turn:
         return Turn.EXCLUSIVE
 
     def lapse_later(self, lapse: Lapse) -> None:
-        """Lets the exclusive run lapse after a few seconds."""
+        """Schedules the end of the run's exclusivity in a few seconds, after which other runs may start beside it."""
 
     def share(self) -> None:
         """Ends the exclusive run, if there is one."""

@@ -36,10 +36,10 @@ class Runner(RunnerCore[Connection]):
     contexts = (Context, BatchContext)
 
     def drive(self, commands: Commands[None]) -> None:
-        """Carries out ``commands``. Raises StoreUnavailable, Released, Abandoned.
+        """Executes ``commands``. Raises StoreUnavailable, Released or ThreadAbandoned.
 
-        With a server, any error but Released and ExtraConnectionFailed closes the connection. A transaction may be open on
-        it, or a handler may have left it in a state (``SET ROLE``, a pipeline) in which the worker's statements fail.
+        With a database server, any error except Released and ExtraConnectionFailed closes the connection. A transaction may be
+        open on it, or a handler may have left it in a state (``SET ROLE``, a pipeline) in which the worker's statements fail.
         """
         try:
             self.connect()
@@ -70,8 +70,8 @@ class Runner(RunnerCore[Connection]):
         guard.note_thread()
 
     def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
-        """Calls a handler. Python cannot end a thread, so the clock thread watches the time, and ``leave`` tells which of
-        them was first."""
+        """Calls a handler, and returns its error or None. Python cannot kill a thread, so the clock thread watches the timeout.
+        Raises ThreadAbandoned if that has expired before the handler returned."""
         run_in_context = create_run_context(self.group, culprits).run
         if not self.permit.enter(culprits):
             raise Released("the process is stopping, or too many handlers are stuck")

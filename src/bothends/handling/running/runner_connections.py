@@ -1,8 +1,8 @@
 """Gives a runner its connection: one that it owns, or one that it borrows for as long as it needs it.
 
-A borrowed connection is *acquired* by its users: the runner's commands, and each statement and ``ctx.reading()`` of a handler
-with ``effects=True``, which may make several calls at once. It goes back when all have released it, but only if it is as it was
-lent.
+A borrowed connection is *acquired* by its users: the runner's commands, and each statement and ``ctx.reading()`` block of a
+handler with ``effects=True``, which may make several calls at once. The connection is returned when all users have released it,
+but only if it is in the state in which it was lent.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ class AttachedConnection(Generic[K]):
 
 @dataclass(frozen=True, slots=True)
 class LendableConnection:
-    """A connection as it goes from one runner to the next. ``attachment`` is as in ``Orm``."""
+    """A connection in the form in which it passes from one runner to the next. ``attachment`` is the result of
+    ``OrmAdapter.attachment``."""
 
     connection: Any
     guard: Guard
@@ -50,19 +51,19 @@ class LendableConnection:
 
 
 class Borrower(Protocol):
-    """A runner's way to the connections of its process. It has at most one loan. What may wait returns an awaitable if the
-    runner is asynchronous."""
+    """The interface through which a runner borrows connections from its process's pool, at most one at a time. Methods that may
+    wait return an awaitable if the runner is asynchronous."""
 
     def lock(self) -> Awaitable[object] | object:
-        """Locks the handler's other threads and tasks out of this borrower until ``unlock``."""
+        """Keeps the handler's other threads and asyncio tasks from using this borrower until ``unlock``."""
 
     def unlock(self) -> None: ...
 
     def ask(self) -> bool:
-        """Asks for a loan. Returns whether it has come at once, and with an open connection."""
+        """Requests a loan. Returns whether it was granted at once, with an open connection."""
 
     def waiting(self) -> AbstractContextManager[object]:
-        """Surrounds the time until the runner has its connection."""
+        """Returns a context manager for the time in which the runner waits for its connection."""
 
     def wait(self) -> Awaitable[None] | None:
         """Waits for the loan. Raises Released or StoreUnavailable if the work must not wait any longer."""
@@ -71,23 +72,26 @@ class Borrower(Protocol):
         """Returns the loan's connection, or None if the runner must open one. Raises StoreUnavailable."""
 
     def opened(self, opened: LendableConnection) -> Steps[None]:
-        """Runs on the connection that the runner has opened."""
+        """Adds a connection that the runner has opened to the pool. Any statements that this yields run on that connection."""
 
     def refused(self, error: StoreUnavailable) -> bool:
-        """Notes that no connection could be opened. Returns True if the loan waits for one that is open."""
+        """Records that no connection could be opened. Returns True if the loan now waits for an existing connection instead."""
 
     def again_in_s(self, failures: int) -> float | None:
-        """Returns the pause before another ``ask``, after ``refused`` has returned False so often. None if it is an outage."""
+        """Returns the seconds to wait before another ``ask``, after ``refused`` has returned False ``failures`` times. Returns
+        None if the failure should be treated as an outage."""
 
     def give_back(self, *, is_last: bool = False) -> None:
-        """Ends the loan, if there is one. It ``is_last`` if the runner's commands have ended."""
+        """Ends the loan, if there is one. ``is_last`` says that the runner's commands have ended."""
 
     def closing(self) -> AbstractContextManager[object]:
-        """Surrounds the closing of the loan's connection, and ends that loan. Another user may get a new one meanwhile."""
+        """Returns a context manager within which the loan's connection is closed, and which then ends that loan. Another user
+        may get a new loan meanwhile."""
 
 
 class ConnectionOwner(ABC, Generic[K]):
-    """Owns one connection at a time, and replaces a lost one. Without a ``borrower`` it never gives that connection away."""
+    """Manages a runner's connection: opens or borrows one at a time, and replaces it when it is lost. Without a ``borrower``
+    the runner keeps its connection."""
 
     is_async: ClassVar[bool]
 
@@ -96,12 +100,14 @@ class ConnectionOwner(ABC, Generic[K]):
         self.permit = permit or Permit()
         self.attached: AttachedConnection[K] | None = None
         self.waited_s = 0.0
-        """For how long it has waited for connections, by the clock of ``BatchSizer``."""
+        """The total seconds that the runner has waited for connections, by the clock of ``BatchSizer``."""
         self._borrower = borrower
         self._orm: Orm | None = None
-        """Goes from one borrowed connection to the next, so that a run can. It ends with a connection that is closed."""
+        """The ORM adapter. It moves from one borrowed connection to the next, so that a run can span several. It is discarded
+        when a connection is closed."""
         self._connection_users: list[None] = []
-        """Counts the users that have acquired the borrowed connection. A list, since several threads may change it."""
+        """Has one entry for each user that has acquired the borrowed connection. It is a list instead of a number because
+        several threads may change it."""
         self._must_borrow = borrower is not None
         """Whether the commands have released the connection, so that the next one which needs it must borrow it."""
         self._commands_ended = False
@@ -113,20 +119,20 @@ class ConnectionOwner(ABC, Generic[K]):
 
     @abstractmethod
     def wait_for(self, calls: Calls[Any]) -> Any:
-        """Makes the calls that a generator yields."""
+        """Makes each call that the generator yields, sends the result back, and returns the generator's return value."""
 
     @abstractmethod
     def ask(self, steps: Steps[Any], executor: Executor | Any) -> Any:
-        """Runs statements."""
+        """Executes a step function's statements on ``executor``, and returns its result."""
 
     @abstractmethod
     def pause(self, seconds: float) -> Any: ...
 
     def _bind_guard(self, guard: Guard) -> None:
-        """Tells the guard of a connection which this runner has just got about the run that goes on."""
+        """Prepares the guard of a connection that this runner has just obtained, for the current run."""
 
     def _suspend_timeout(self) -> AbstractContextManager[object]:
-        """Surrounds time that does not count for a running handler's ``timeout_s``."""
+        """Returns a context manager whose duration does not count towards a running handler's ``timeout_s``."""
         return nullcontext()
 
     # Owning or borrowing
@@ -136,7 +142,8 @@ class ConnectionOwner(ABC, Generic[K]):
         return None if self.attached is None else self.attached.connection
 
     def connect(self) -> Any:
-        """Gets a connection if there is none that works. Raises StoreUnavailable, and Released if it had to wait."""
+        """Obtains a connection unless the runner has a working one. Raises StoreUnavailable, or Released if the work item is
+        given back during the wait."""
         return self.wait_for(self._ensure_connection())
 
     def close(self) -> Any:
@@ -162,10 +169,11 @@ class ConnectionOwner(ABC, Generic[K]):
         return self.attached
 
     def acquire_connection(self) -> Calls[AttachedConnection[K]]:
-        """Returns the connection, which stays with this runner until ``release_connection``. Raises as ``connect``
-        does."""
+        """Returns the connection, borrowing it if necessary. It stays with this runner until ``release_connection``. Raises the
+        same errors as ``connect``."""
         if (borrower := self._borrower) is not None:
-            self._connection_users.append(None)  # first, so that another user cannot give it back meanwhile
+            # Register as a user first, so that another user cannot return the connection meanwhile.
+            self._connection_users.append(None)
             try:
                 yield borrower.lock
                 try:
@@ -181,8 +189,9 @@ class ConnectionOwner(ABC, Generic[K]):
         return self.attached
 
     def release_connection(self, *, is_last: bool = False) -> Calls[None]:
-        """Ends one ``acquire_connection``. A connection that is not as it was lent stays until the last command, since
-        it tells what has become of the run."""
+        """Undoes one ``acquire_connection``, and returns the connection to the pool if that was its last user. A connection
+        that is not in the state in which it was lent is kept until the last command, because its state shows how the run
+        ended."""
         if (borrower := self._borrower) is None:
             return
         self._connection_users.pop()
@@ -315,7 +324,8 @@ class ConnectionOwner(ABC, Generic[K]):
         return attached
 
     def _close_connection(self) -> Calls[None]:
-        closing = nullcontext() if self._borrower is None else self._borrower.closing()  # while no other loan can begin
+        # Get this before anything below, while the current loan cannot have been replaced by a new one yet.
+        closing = nullcontext() if self._borrower is None else self._borrower.closing()
         attached, self.attached = self.attached, None
         orm, self._orm = self._orm, None
         if self._borrower is not None and not self._must_borrow:
@@ -332,9 +342,9 @@ class ConnectionOwner(ABC, Generic[K]):
             orm.detach()
 
     def _reconnect(self, old: AttachedConnection[K]) -> Calls[None]:
-        """Replaces the connection after a handler has left something that cannot be reset: settings of SQLite, or objects
-        in a session of PostgreSQL. One that is not borrowed must be closed last, since a database in memory vanishes with
-        its last connection."""
+        """Replaces the connection after a handler has left state on it that cannot be reset: SQLite settings, or objects in a
+        PostgreSQL session. If the connection is not borrowed, the new one is opened before the old one is closed, because an
+        in-memory database vanishes with its last connection."""
         if self._borrower is not None:
             yield from self._close_connection()
             return
@@ -348,6 +358,8 @@ class ConnectionOwner(ABC, Generic[K]):
 
 
 def _is_as_lent(attached: AttachedConnection[Connection | AsyncConnection]) -> bool:
+    """Returns whether a borrowed connection is in the state in which it was lent: usable, outside a transaction, and with
+    nothing left over from a run."""
     guard = attached.guard
     return (
         attached.connection.usable()

@@ -1,7 +1,7 @@
-"""Runs handlers on a database connection. Contains everything that synchronous and asynchronous runners do alike.
+"""Runs handlers on a database connection. Contains everything that synchronous and asynchronous runners have in common.
 
-A call that has to wait is yielded: ``Runner`` makes it on its thread, ``AsyncRunner`` awaits it on an event loop. Only that
-thread or loop uses the connection, for as long as the runner has it.
+Each call that has to wait is yielded: ``SyncHandlerRunner`` makes it on its thread, and ``AsyncHandlerRunner`` awaits it on an
+event loop. Only that thread or loop uses the connection, for as long as the runner has it.
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ K = TypeVar("K", bound=Connection | AsyncConnection)
 
 
 class RunnerCore(ConnectionOwner[K]):
-    """Runs handlers on its connection."""
+    """The base class of the runners, which execute a handler transaction's commands on a connection and call the handlers
+    there."""
 
     contexts: ClassVar[tuple[Callable[..., object], Callable[..., object]]]
     """The context classes of ordinary handlers and of batch handlers."""
@@ -97,7 +98,8 @@ class RunnerCore(ConnectionOwner[K]):
     # A handler's run
 
     def _call_handler(self, command: HandlerCall, attached: AttachedConnection[K]) -> Calls[HandlerResult]:
-        """Runs one handler, and collects the facts for the verdict."""
+        """Runs one handler, and returns the facts about the run from which ``verdict`` decides what happens to the
+        transaction."""
         deliveries = command.deliveries
         guard = attached.guard
         orm = attached.orm
@@ -107,20 +109,23 @@ class RunnerCore(ConnectionOwner[K]):
         on_dead = deliveries[0].on_dead
 
         scope: HandlerScope
-        if command.enter is not None:  # it begins its transaction itself
+        if command.enter is not None:  # a handler with ``effects=True`` begins its transaction itself
             guard.move(Phase.OUTSIDE)
             self._is_before_begin = True
             scope = EffectsScope(
                 self, attached, deliveries[0], partial(self._begin_effects_transaction, command.enter, deliveries[0])
             )
+            # The handler may spend a long time calling other systems, so return the connection to the pool until it needs one.
             yield from self._release_for_commands()
         else:
             if (entering := orm.enter()) is not None:
                 yield lambda: entering
             guard.move(Phase.HANDLER)
             guard.pipelining = command.pipelined
-            of_one = HandlerScope if on_dead is None else OnDeadScope
-            scope = BatchHandlerScope(self, attached, deliveries) if handler.batch else of_one(self, attached, deliveries[0])
+            scope_class = HandlerScope if on_dead is None else OnDeadScope
+            scope = (
+                BatchHandlerScope(self, attached, deliveries) if handler.batch else scope_class(self, attached, deliveries[0])
+            )
 
         if on_dead is not None:
             call = wrap_in_middleware(self.config, on_dead.bind_failure())
@@ -128,6 +133,7 @@ class RunnerCore(ConnectionOwner[K]):
             call = self._wrapped_handlers.get(id(handler)) or self._wrap_handler(handler)
         event, ctx = self._build_handler_arguments(deliveries, scope, batch=handler.batch)
         run = orm.around(partial(call, event, ctx), ctx)
+        # If these counts are unchanged after a failure, the handler has not touched the transaction.
         used_before = guard.statement_count, len(guard.emitted)
         RUNNING.set(scope)
         ASKING.set(scope.requests)
@@ -136,6 +142,8 @@ class RunnerCore(ConnectionOwner[K]):
         finally:
             RUNNING.set(None)
             ASKING.set(None)
+            # From here on, ``ctx`` refuses to work. A thread or asyncio task that the handler has left running would otherwise
+            # write in the next message's transaction.
             scope.over = True
             self._is_before_begin = False
             not_awaited = close_unawaited(scope.expected) if scope.expected else None
@@ -144,33 +152,40 @@ class RunnerCore(ConnectionOwner[K]):
         try:
             if (releasing := orm.release()) is not None:
                 yield lambda: releasing
-        except Exception as closing:  # an error of the handler itself counts more
+        except Exception as closing:  # the handler's own error takes precedence
             error = closing if error is None else error
 
         if command.enter is None:
             if guard.changed_settings or guard.is_dropped_by_wrapper():
                 return (yield from self._clean_up_after_handler(attached, scope, error))
             guard.end_run()
-            facts = _build_handler_result(attached, _choose_run_error(error, guard), begun=True)
-            if error is not None and not scope.has_used_transaction and facts.may_be_committed():
-                facts.needs_no_rollback = used_before == (guard.statement_count, len(guard.emitted))
-            return facts
+            result = _build_handler_result(attached, _choose_run_error(error, guard), begun=True)
+            # The handler failed before it used the transaction. The runs before it can then be committed instead of being
+            # rolled back and repeated.
+            if error is not None and not scope.has_used_transaction and result.may_be_committed():
+                result.needs_no_rollback = used_before == (guard.statement_count, len(guard.emitted))
+            return result
         assert isinstance(scope, EffectsScope)
         if self.attached is not None:
-            facts = yield from self._clean_up_after_handler(self.attached, scope, error)
+            result = yield from self._clean_up_after_handler(self.attached, scope, error)
         else:
-            facts = HandlerResult(scope.failed or error, [], TransactionIs.ENDED, begun=False, stopped=scope.failed is not None)
+            # The handler has no connection at this point, so it has no transaction, and there is nothing to clean up.
+            result = HandlerResult(
+                scope.failed or error, [], TransactionIs.ENDED, begun=False, stopped=scope.failed is not None
+            )
+        # Events that were emitted without a transaction are written in the one that the worker begins next.
         if not scope.begun:
-            facts.rows_added = scope.rows_added
-        facts.waited_s = self.waited_s - waited_s
-        return facts
+            result.rows_added = scope.rows_added
+        result.waited_s = self.waited_s - waited_s
+        return result
 
     def _detect_outage(self, error: BaseException, scope: HandlerScope, orm: Orm) -> BaseException:
-        """Returns ExtraConnectionFailed if that is why the run has failed, and else ``error``. ``Permanent`` always counts."""
-        if any(isinstance(one, Permanent) for one in members_of(error)):
+        """Returns an ExtraConnectionFailed if the run failed because a second connection to the consumer's database did, and
+        otherwise ``error``. A ``Permanent`` error is always returned as it is."""
+        if any(isinstance(member, Permanent) for member in members_of(error)):
             return error
         asking = scope.requests
-        if orm.shows_outage(error) or (asking is not None and any(one is asking.outage for one in within(error))):
+        if orm.shows_outage(error) or (asking is not None and any(cause is asking.outage for cause in within(error))):
             return caused(ExtraConnectionFailed("the database has refused or lost a connection of a handler"), error)
         return error
 
@@ -181,7 +196,7 @@ class RunnerCore(ConnectionOwner[K]):
     def _clean_up_after_handler(
         self, attached: AttachedConnection[K], scope: HandlerScope, error: BaseException | None
     ) -> Calls[HandlerResult]:
-        """Takes back what a run has changed on its connection, and returns the facts."""
+        """Undoes the changes that a run has made to its connection, such as session settings, and returns the run's result."""
         guard = attached.guard
         guard.end_run()
         if guard.is_dropped_by_wrapper():  # the next message needs an open connection
@@ -190,18 +205,20 @@ class RunnerCore(ConnectionOwner[K]):
             return HandlerResult(
                 error, [], TransactionIs.ENDED, True, scope.begun, guard.tried_commit_or_close, guard.rolled_back
             )
+        # An error that ``ctx`` has recorded fails the run even if the handler caught it.
         error = _choose_run_error(error, guard) if scope.failed is None else scope.failed
         if guard.changed_settings:
             try:
                 yield from self._restore_settings(attached)
             except Exception as left:  # the settings cannot be reset
                 error = left
-        facts = _build_handler_result(attached, error, begun=scope.begun)
-        facts.stopped = scope.failed is not None
-        return facts
+        result = _build_handler_result(attached, error, begun=scope.begun)
+        result.stopped = scope.failed is not None
+        return result
 
     def _send_pipeline(self, deliveries: Sequence[Delivery], attached: AttachedConnection[K]) -> Calls[HandlerResult]:
-        """Sends pipelined writes as if that were a handler, so that ``timeout_s`` and a stop end it in the same way."""
+        """Sends the pipelined writes as if they were a handler's run, so that ``timeout_s`` and a stop end the wait in the same
+        way."""
         error = yield partial(self._run_user_code, attached.guard.send_pipeline, Orm(), deliveries)
         return _build_handler_result(attached, _choose_run_error(error, attached.guard), begun=True)
 
@@ -209,7 +226,8 @@ class RunnerCore(ConnectionOwner[K]):
         self, enter: Callable[[Delivery], Commands[None]], delivery: Delivery
     ) -> Calls[AttachedConnection[K]]:
         """Carries out ``ctx.begin()`` of a handler with ``effects=True``. Returns the connection of its transaction."""
-        self._check_fence()  # before it waits for a connection
+        # If the run may no longer commit, fail now instead of first waiting for a connection.
+        self._check_fence()
         attached = yield from self._acquire_for_commands()
         with attached.guard.allow_statements():
             yield partial(self._execute_commands, enter(delivery))
@@ -222,18 +240,18 @@ class RunnerCore(ConnectionOwner[K]):
         self, deliveries: Sequence[Delivery], scope: HandlerScope, *, batch: bool
     ) -> tuple[object, object]:
         """Returns the arguments of the handler: the event or events, and the context."""
-        of_one, of_batch = type(self).contexts
+        context_class, batch_context_class = type(self).contexts
         first = deliveries[0]
         resources = self.resources
         if batch:
-            messages = [one.message for one in deliveries]
-            return [one.event for one in deliveries], of_batch(
+            messages = [delivery.message for delivery in deliveries]
+            return [delivery.event for delivery in deliveries], batch_context_class(
                 scope, messages=messages, attempt=first.attempts + 1, resources=resources
             )
-        return first.event, of_one(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
+        return first.event, context_class(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
 
     def _restore_settings(self, attached: AttachedConnection[K]) -> Calls[None]:
-        """Takes a handler's settings back, and gives the ORM its own again."""
+        """Resets the session settings that a handler has changed, and applies the ORM's own settings again."""
         guard = attached.guard
         yield partial(self.ask, self._reset_session_settings(guard), attached.connection)
         if not guard.changed_settings and guard.state() is TransactionIs.OPEN:
@@ -246,13 +264,15 @@ class RunnerCore(ConnectionOwner[K]):
         guard.changed_settings = not (yield from self.config.store.inbox.settings_back(first))
 
     def _add_log_fields(self, deliveries: Sequence[Delivery]) -> logs.about:
-        """Gives the handler's log lines the fields of its messages, and redacts them."""
+        """Returns a context manager that adds the messages' fields to the handler's log lines, and redacts those lines."""
         return logs.about(
             partial(log_fields, self.group, deliveries), partial(hide_all, deliveries) if deliveries[0].redactor else None
         )
 
     def _call_handler_traced(self, command: HandlerCall, attached: AttachedConnection[K]) -> Calls[HandlerResult]:
-        if not self.permit.begin() and command.deliveries[0].on_dead is None:  # that call finishes a run which has begun
+        # An ``on_dead`` function may be called even when no more handlers may begin, because it finishes a run that has already
+        # begun.
+        if not self.permit.begin() and command.deliveries[0].on_dead is None:
             raise NotBegun
         calls = self._call_handler(command, attached)
         spans = traces.active()
@@ -263,7 +283,8 @@ class RunnerCore(ConnectionOwner[K]):
     # Other commands
 
     def _check_fence(self) -> bool:
-        """Carries out ``Control.FENCE``."""
+        """Executes ``ControlCommand.FENCE``. Returns whether more handlers may begin, and raises Released if the work item may
+        not even commit."""
         if self.permit.may_begin():
             return True
         if not self.permit.may_commit():
@@ -271,9 +292,10 @@ class RunnerCore(ConnectionOwner[K]):
         return False
 
     def _execute_command(self, command: Command) -> Calls[Any]:
-        """Carries out any command but ``Control.FENCE``, and gets a connection if it needs one. ``perform`` has a shorter
-        way for those that recur for each message."""
+        """Executes any command except ``ControlCommand.FENCE``, and obtains a connection if the command needs one. ``perform``
+        has a fast path for the commands that occur for each message."""
         if isinstance(command, Pause):
+            # Return the connection first, so that other consumers can use it during the pause.
             yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
         elif isinstance(command, Exclusive):
@@ -309,6 +331,7 @@ class RunnerCore(ConnectionOwner[K]):
         elif command is Control.COMMIT:
             yield from self._end_transaction(attached, attached.connection.commit, committed=True)
         elif command is Control.ROLLBACK:
+            # Discard the writes that are still waiting in the pipeline. They belong to the transaction that is being undone.
             attached.guard.drop_pipeline()
             yield from self._end_transaction(attached, attached.connection.rollback, committed=False)
         elif isinstance(command, SendPipeline):
@@ -316,7 +339,8 @@ class RunnerCore(ConnectionOwner[K]):
         return None
 
     def _end_transaction(self, attached: AttachedConnection[K], end: Callable[[], object], *, committed: bool) -> Calls[None]:
-        """Ends the transaction."""
+        """Commits or rolls back by calling ``end``, and resets the guard and the ORM. Replaces the connection if a handler has
+        left state on it."""
         guard = attached.guard
         guard.move(Phase.FREE)
         guard.emitted = []
@@ -325,12 +349,13 @@ class RunnerCore(ConnectionOwner[K]):
         guard.raised = None
         yield end
         if not committed:
-            yield attached.orm.release  # of a run that was cancelled
+            yield attached.orm.release  # a cancelled run has not released its session yet
         yield partial(attached.orm.leave, committed=committed)
         if guard.changed_settings or guard.left_session_state:
             yield from self._reconnect(attached)
         elif not attached.connection.usable():
-            yield from self._close_connection()  # a task that a handler left running may own the driver's lock for ever
+            # Close it now. An asyncio task that a handler has left running may hold the driver's lock forever.
+            yield from self._close_connection()
 
 
 def _choose_run_error(raised: BaseException | None, guard: Guard) -> BaseException | None:

@@ -28,7 +28,7 @@ def traced_call(
     """Runs a handler within a ``process`` span."""
     first = deliveries[0]
     hide = partial(hide_all, deliveries)
-    messages = [one.message for one in deliveries if one.message is not None]
+    messages = [delivery.message for delivery in deliveries if delivery.message is not None]
     redrives = 0 if first.stored is None else first.stored.redrives
     with spans.process(consumer, messages, first.attempts + 1, redrives) as span:
         try:
@@ -52,8 +52,9 @@ def traced_once(spans: Spans, name: str, delivery: Delivery, steps: Generator[An
 
 
 def trace_outcomes(spans: Spans, consumer: str, deliveries: Sequence[Delivery]) -> None:
-    """Shows in their traces which of these messages wait or are dead. Their outcomes must be committed."""
-    for one in deliveries:
-        if one.outcome in _OPERATIONS and one.message is not None:
-            failure = one.failure or (None if one.problem is None else problem_failure(one, hold=False))
-            spans.set_aside(consumer, one.message, _OPERATIONS[one.outcome], failure)
+    """Adds a span to the trace of each message that was parked or became a dead letter. The outcomes must have been
+    committed."""
+    for delivery in deliveries:
+        if delivery.outcome in _OPERATIONS and delivery.message is not None:
+            failure = delivery.failure or (None if delivery.problem is None else problem_failure(delivery, hold=False))
+            spans.set_aside(consumer, delivery.message, _OPERATIONS[delivery.outcome], failure)

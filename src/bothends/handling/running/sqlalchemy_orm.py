@@ -1,4 +1,4 @@
-"""Implements the ORM seam for SQLAlchemy: makes sessions of the user's factory on the worker's own connection.
+"""Implements the ORM adapter for SQLAlchemy, which creates sessions from the user's factory on the worker's own connection.
 
 SQLAlchemy gets the worker's connection, on which a transaction is already open. A session joins that transaction, so its
 ``commit`` only flushes; the worker commits.
@@ -33,7 +33,7 @@ __all__ = ["check_factory", "listen", "orm_kind", "orm_of"]
 
 _LIBRARY_PACKAGES = ("bothends", "sqlalchemy", "contextlib")
 _FLUSHES_MAX = 100
-"""As in SQLAlchemy's own commit."""
+"""The maximum number of flushes before a commit, as in SQLAlchemy's own ``commit``."""
 
 
 def check_factory(consumer: Consumer) -> None:
@@ -51,13 +51,13 @@ def check_factory(consumer: Consumer) -> None:
             f"service {consumer.service.name}: session_factory has binds=, several databases; a handler's effects must be in "
             f"the database of its inbox: give a factory without binds="
         )
-    made = factory()
-    if made is factory():
+    session = factory()
+    if session is factory():
         raise ConfigError(
             f"service {consumer.service.name}: session_factory returns the same session each time, but each run needs its "
             f"own: give it the sessionmaker, not a scoped_session"
         )
-    is_async = isinstance(made, AsyncSession)
+    is_async = isinstance(session, AsyncSession)
     if is_async and not consumer.is_async:
         raise ConfigError(f"consumer {consumer.name}: its handlers are not coroutines; give the service a sessionmaker()")
     if not is_async and consumer.is_async:
@@ -78,8 +78,9 @@ def _flush_as_before_commit(session: Session, connection: Connection) -> None:
             break
     else:
         raise ConfigError(f"the session still has changes after {_FLUSHES_MAX} flushes: find the hook that adds one each time")
-    while (left := connection.get_nested_transaction()) is not None:  # the next session would join it, and could roll it back
-        left.commit()
+    # Release any savepoint that is still open. The next session would otherwise join it, and could roll it back.
+    while (open_savepoint := connection.get_nested_transaction()) is not None:
+        open_savepoint.commit()
 
 
 def _set_up_engine(engine: Engine) -> None:
@@ -92,7 +93,8 @@ def _set_up_engine(engine: Engine) -> None:
 
 
 def _prevent_disconnect_on_cancel(context: ExceptionContext) -> None:
-    """Stops SQLAlchemy from closing the worker's connection when a statement is cancelled. The drivers leave it in order."""
+    """Stops SQLAlchemy from closing the worker's connection when a statement is cancelled. The drivers leave the connection
+    usable."""
     if not isinstance(context.original_exception, context.dialect.loaded_dbapi.Error):
         context.is_disconnect = False
 
@@ -113,14 +115,15 @@ def _send_savepoint_at_once(session: Session, transaction: SessionTransaction) -
 
 
 def _call_commit_hook(session: Session) -> None:
-    """Calls the hook of a handler's session. It listens to all sessions, since a listener for each would cost a twentieth of a
-    small handler's time."""
+    """Calls the commit hook of a session, if it is a handler's session. This listens to all sessions, because registering a
+    listener for each would cost a twentieth of a small handler's time."""
     if (on_commit := vars(session).get("_bothends_on_commit")) is not None:
         on_commit(session)
 
 
 def _warn_own_commit(_connection: Connection) -> None:
-    """Warns, once per line of code, if a handler commits beside the worker's transaction. ``ctx.session`` never commits."""
+    """Warns, once per line of code, if a handler commits a connection of its own, outside the worker's transaction.
+    ``ctx.session`` never commits."""
     run = RUNNING.get()
     if run is not None and run.begun:
         warnings.warn_explicit(
@@ -169,7 +172,8 @@ def _find_parent_greenlet_frame() -> FrameType | None:
 
 
 def orm_kind(consumer: Consumer) -> Hashable:
-    """Returns the kind of a consumer's ORM: consumers of one kind can use the same connection, one after the other."""
+    """Returns a value that identifies a consumer's ORM setup. Consumers with the same value can use the same connection, one
+    after the other."""
     service = consumer.service
     return None if consumer.is_bare or (service.orm is None and service.session_factory is None) else service
 
@@ -188,9 +192,9 @@ def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
 
 
 class _ConnectionSnapshot:
-    """Remembers SQLAlchemy's connection as the first handler of a transaction finds it: its ``info``, its listeners, and its
-    and its engine's execution options, such as ``schema_translate_map``. All messages of the transaction share that
-    connection, and SQLAlchemy has no public way to take options or unknown listeners back."""
+    """Saves and restores the state of SQLAlchemy's connection as the first handler of a transaction finds it: its ``info``, its
+    listeners, and its own and its engine's execution options, such as ``schema_translate_map``. All messages of the transaction
+    share that connection, and SQLAlchemy has no public way to undo options or to remove unknown listeners."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -213,7 +217,8 @@ class _ConnectionSnapshot:
 
 
 class _SqlalchemyOrmBase(Orm):
-    """Makes sessions on one connection. Warns once when a handler calls ``session.commit()``, which only flushes there."""
+    """The base class of the SQLAlchemy adapters, which create sessions on the worker's connection. Warns once when a handler
+    calls ``session.commit()``, which only flushes there."""
 
     _engine: Any
     _snapshot: _ConnectionSnapshot
@@ -240,7 +245,8 @@ class _SqlalchemyOrmBase(Orm):
         vars(session)["_bothends_on_commit"] = self._warn_of_session_commit
 
     def _disable_session(self, session: Session) -> None:
-        """Makes a session that was closed unusable. It would else join the transaction again, in another message's run."""
+        """Makes a closed session unusable. Otherwise a later use would join the transaction again, during another message's
+        run."""
         vars(session)["get_bind"] = self._refuse_late_use
         self._snapshot.restore()
 

@@ -1,12 +1,14 @@
 """Handles a batch of new messages in one transaction, or in as few as its failures allow.
 
-    start marker ─▶ BEGIN ─▶ inbox rows ─▶ keys that wait? ─▶ handlers ─▶ park, dead-letter, emit ─▶ commit check ─▶ COMMIT
-
 The whole batch runs in one transaction without savepoints. When a handler fails, the transaction is rolled back. The messages
-before the failed one are run again and committed; then it runs alone. Only a run that fails as the first of its transaction is
-charged, so no message pays for what another one did. If the failed run has not used the transaction at all, the runs before
-it are committed without being repeated. A batch handler gets several messages in one call. If that fails, each runs in a call
-of its own, which shows the one to blame.
+before the failed one are run again and committed, and then the failed one runs alone. A failure uses a retry only if its run
+was the first of its transaction, so no message pays for what another one did. If the failed run has not used the transaction at
+all, the runs before it are committed without being repeated.
+
+A batch handler gets several messages in one call. If that call fails, each message runs in a call of its own, which shows the
+one that is at fault.
+
+    start marker ─▶ BEGIN ─▶ inbox rows ─▶ keys that wait? ─▶ handlers ─▶ park, dead-letter, emit ─▶ commit check ─▶ COMMIT
 """
 
 from __future__ import annotations
@@ -46,22 +48,25 @@ __all__ = ["Batch"]
 
 
 class Batch(HandlerTransaction):
-    """Handles new messages, in the order of their partitions. ``commands()`` yields the commands and sets the outcomes. After
-    ``StoreUnavailable`` it may be called again for a new connection, and goes on where it was."""
+    """Handles newly fetched messages in one or more transactions, in the order of their partitions. ``commands()`` yields the
+    commands and sets the outcomes. After ``StoreUnavailable`` it may be called again for a new connection, and continues where
+    it stopped."""
 
     marker: BatchStartMarker
 
     def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
         super().__init__(config, BatchStartMarker(config, deliveries, duplicates))
         self.deliveries = deliveries
-        if config.former_types:  # first: a record that is marked as recovered may well be a first delivery
+        # Do this before ``mark_recovered``. It skips marked records, and a record that is marked as recovered may well be a
+        # first delivery.
+        if config.former_types:
             mark_former_types(config, deliveries)
         if config.recovered:
             mark_recovered(config, deliveries)
         self._has_old_copies = any([delivery.resent is not None for delivery in deliveries])
         self._is_out_of_time = False
-        """Whether a transaction took longer than it should. The rest then goes back to the thread, which makes smaller
-        batches."""
+        """Whether a transaction has taken longer than it should. The remaining messages are then given back to the slot, which
+        builds smaller batches."""
 
     def commands(self) -> Commands[None]:
         try:
@@ -69,6 +74,8 @@ class Batch(HandlerTransaction):
             if self._has_old_copies:
                 mark_skipped_copies(self.config, self.deliveries)
             until_s = compute_deadline_s(self.config)
+            # Each iteration is one transaction. After a rollback its messages still have no outcome, so they are selected
+            # again, as ``self.blame`` has arranged: in a smaller part, alone, or with a failure to store.
             while not self._is_out_of_time and (pending := [d for d in self.deliveries if d.outcome is None]):
                 if self._passage is not None and self._has_waited_too_long(pending, until_s):
                     break
@@ -76,19 +83,24 @@ class Batch(HandlerTransaction):
                     continue
                 yield from self._try_transaction(part)
                 if part[0].effects and part[0].outcome is not None and self.config.batch_sizer.clock() > until_s:
-                    break  # each has a transaction of its own, and the rest is untried
+                    # Each such message has its own transaction, and the rest have not been tried, so they can be given back.
+                    break
             if self.marker.id is not None:
                 yield from execute_bookkeeping(self.marker.delete())
         except Released:
             yield Control.ROLLBACK
+            # The messages are given back, and no crash has happened. Delete the start marker, or their next worker would wait
+            # for it or treat them as crash suspects.
             yield from self.marker.delete()
             raise
-        except Exception:  # on SQLite the connection stays open, and the next try goes on with it
+        # On SQLite the connection stays open and the next try reuses it, so no transaction may be left open.
+        except Exception:
             yield Control.ROLLBACK
             raise
 
     def _has_waited_too_long(self, pending: Sequence[Delivery], until_s: float) -> bool:
-        """Returns whether the rest goes back to the thread, because the gates let only a few messages pass at a time."""
+        """Returns whether the remaining messages should be given back untried, because the gates let only a few pass at a time
+        and the batch's time is up."""
         is_untried = not any(delivery.begun for delivery in pending) and pending[0].is_runnable
         return is_untried and len(pending) < len(self.deliveries) and self.config.batch_sizer.clock() > until_s
 
@@ -99,59 +111,68 @@ class Batch(HandlerTransaction):
         return not self.marker.is_needed_after(part)
 
     def _check_may_commit(self) -> Commands[None]:
-        """Raises Released if this worker must not commit. A run that has outlasted its partition counts on the next reader to
-        meet its message, so its topic must not have been made anew. That reader has recorded it if it has found another."""
+        """Raises Released if this worker must not commit.
+
+        A run may commit after losing its partition only because the next owner will read its message again. That is not so if
+        the topic was deleted and recreated, which the next owner would have recorded as a new topic id.
+        """
         if (yield Control.FENCE) or self.config.on_queues:
             return
         ids = yield from self.inbox.topic_ids(self.config.number)
         for topic, log in {(delivery.record.origin.topic, delivery.record.log) for delivery in self.deliveries}:
             if log and queue_of(topic) is None and ids.get(topic, log) != log:
                 raise Released("its topic was deleted and made anew")
+        # Ask again, because the answer may have changed during the query.
         yield Control.FENCE
 
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         yield Control.FENCE
         writes = PendingWrites()
+        # The inbox rows are written before any handler runs. A concurrent transaction with the same message then waits for this
+        # one, and finds a duplicate if it commits.
         transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate(part, writes))
         settled = dict(writes.outcomes)
         runs = [d for d in part if d not in settled and not self._settle_if_not_runnable(d, waiting, writes)]
         if self.config.consumer.sequenced:
             runs = yield from execute_bookkeeping(self._settle_out_of_sequence(runs, writes))
-        left = yield from self.calls.call_all(runs, writes, self._record_success, self._passage)
-        if left:
-            yield from self.calls.execute_afterwards(self._postpone_unhandled(part, left, fresh, writes))
+        remaining = yield from self.calls.call_all(runs, writes, self._record_success, self._passage)
+        if remaining:
+            yield from self.calls.execute_afterwards(self._postpone_unhandled(part, remaining, fresh, writes))
         yield from self._write_and_commit(part, writes, transaction)
 
     def _settle_out_of_sequence(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
         """Settles the messages whose version is too old or too new for their entity. Returns the others."""
-        found = yield from find_out_of_sequence(self.config, runs)
-        for delivery, misplaced in found.items():
+        out_of_sequence = yield from find_out_of_sequence(self.config, runs)
+        for delivery, misplaced in out_of_sequence.items():
             writes.set_aside(delivery, misplaced)
-        return [delivery for delivery in runs if delivery not in found]
+        return [delivery for delivery in runs if delivery not in out_of_sequence]
 
     def _write_and_commit(self, part: Sequence[Delivery], writes: PendingWrites, transaction: str | None) -> Commands[None]:
         writes.check_outcomes(part)
         yield from self.calls.execute_afterwards(writes.write(self.config))
         yield from self._check_and_commit(transaction, last=self._is_last_of_start_marker(part))
+        # Set the outcomes only after COMMIT has been answered. A message with an outcome is acknowledged, and would be lost if
+        # the commit had failed.
         for delivery, outcome in writes.outcomes:
             delivery.outcome = outcome
 
     def _postpone_unhandled(
         self,
         part: Sequence[Delivery],
-        left: Sequence[Delivery],
+        remaining: Sequence[Delivery],
         fresh: set[tuple[str, str]],
         writes: PendingWrites,
     ) -> Commands[None]:
-        """Ends a transaction early. The messages in ``left``, and those after them, go to the next transaction, or back to the
-        thread if time is up. Their inbox rows must be deleted before COMMIT, since they would mark the messages as done."""
-        writes.given_back = _select_to_give_back(part, left, dict(writes.outcomes))
-        gone = set(map(id, writes.given_back))
-        writes.outcomes = [row for row in writes.outcomes if id(row[0]) not in gone]
-        writes.blocks = [row for row in writes.blocks if id(row[0]) not in gone]
-        writes.stored = [row for row in writes.stored if id(row[0]) not in gone]
-        writes.lines = [row for row in writes.lines if id(row[0]) not in gone]
-        names = [name for name, owner in _find_inbox_row_owners(part).items() if name in fresh and id(owner) in gone]
+        """Ends a transaction early. The messages in ``remaining``, and those after them, go to the next transaction, or are
+        given back if time is up. Their inbox rows are deleted before COMMIT, because the rows would mark the messages as
+        done."""
+        writes.given_back = _select_to_give_back(part, remaining, dict(writes.outcomes))
+        given_back_ids = set(map(id, writes.given_back))
+        writes.outcomes = [row for row in writes.outcomes if id(row[0]) not in given_back_ids]
+        writes.blocks = [row for row in writes.blocks if id(row[0]) not in given_back_ids]
+        writes.stored = [row for row in writes.stored if id(row[0]) not in given_back_ids]
+        writes.lines = [row for row in writes.lines if id(row[0]) not in given_back_ids]
+        names = [name for name, owner in _find_inbox_row_owners(part).items() if name in fresh and id(owner) in given_back_ids]
         if names and self.config.consumer.inbox:
             yield from self.inbox.take_out(self.config.number, sorted(names))
         self._is_out_of_time = self.calls.late_failure is None
@@ -174,18 +195,21 @@ class Batch(HandlerTransaction):
         if len(fresh) == len(part) and admitted.waiting == frozenset() and not self._has_old_copies:
             return admitted.transaction, fresh, {}  # all are new, and no key waits
         hashes = {name: d.hash for name, d in first.items() if name in fresh}
-        again: set[OrderingKey] = set()
+        redriven_keys: set[OrderingKey] = set()
+        # Some ids are already in the inbox. Read their hashes, to distinguish a duplicate from a different event with the same
+        # id.
         if len(fresh) < len(first):
             known = yield from self.inbox.known(config.number, [name for name in first if name not in fresh])
             hashes |= {name: row.hash for name, row in known.items()}
-            again = yield from self._redrive_republished(part, known, writes)
+            redriven_keys = yield from self._redrive_republished(part, known, writes)
         self._settle_duplicates(part, first, fresh, hashes, writes)
         if self._has_old_copies:
             yield from self._dead_letter_refused_copies(part, fresh, writes)
         keys = {key for name, d in first.items() if name in fresh and (key := d.queue).keyed}
         waiting: dict[OrderingKey, str] = {}
         if admitted.waiting is not None:
-            keys &= admitted.waiting | again
+            # Only the keys that were found waiting, or that a redrive above has just parked, can be blocked.
+            keys &= admitted.waiting | redriven_keys
         if keys:
             waiting = yield from self.inbox.blocked(config.number, sorted(keys))
         return admitted.transaction if fresh else None, fresh, waiting
@@ -196,7 +220,8 @@ class Batch(HandlerTransaction):
         known: dict[tuple[str, str], Known],
         writes: PendingWrites,
     ) -> Commands[set[OrderingKey]]:
-        """Redrives dead letters that were published again. Returns the keys of those that wait for another run now."""
+        """Redrives the dead letters whose copy was published again. Returns the keys of the messages that are now parked for
+        another run."""
         keys: set[OrderingKey] = set()
         for delivery in part:
             if delivery.decoded is not DecodeResult.IGNORE and delivery.name in known:
@@ -225,7 +250,7 @@ class Batch(HandlerTransaction):
             elif not self.config.consumer.inbox or delivery.message is None:
                 continue  # without an inbox, or without an id, duplicates cannot be found
             elif name not in fresh or first[name] is not delivery:
-                if (hashes.get(name) or delivery.hash) == delivery.hash:  # ``inbox.add`` without a body stores none
+                if (hashes.get(name) or delivery.hash) == delivery.hash:  # ``inbox.add`` without a body stores no hash
                     writes.outcomes.append((delivery, Outcome.DUPLICATE))
                 else:
                     self._park_or_dead_letter(
@@ -240,23 +265,24 @@ class Batch(HandlerTransaction):
     def _dead_letter_refused_copies(
         self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingWrites
     ) -> Commands[None]:
-        """Makes dead letters of resent events that must not run. They hold no key, whose later events have come already."""
+        """Turns resent events that must not run into dead letters. These do not hold their key, whose later events have already
+        arrived."""
         yield from record_probes(self.config, part, fresh)
         settled = {id(delivery) for delivery, _ in writes.outcomes}
         copies = [d for d in part if d.resent is not None and id(d) not in settled and d.message is not None]
         record = (yield from answered(self.config.store.admin, self.config.number)) if copies else None
         for delivery in copies:
             if delivery.message is not None and (
-                found := (yield from find_reason_to_refuse(self.config, delivery, part, fresh, record))
+                refusal := (yield from find_reason_to_refuse(self.config, delivery, part, fresh, record))
             ):
-                delivery.problem = Undecodable(found[1], reason=found[0])  # for the log
+                delivery.problem = Undecodable(refusal[1], reason=refusal[0])  # for the log
                 self._park_or_dead_letter(
                     delivery,
                     Outcome.DEAD,
                     writes,
-                    reason=found[0],
-                    error=found[1],
-                    fingerprint=fingerprint_of_reason(found[0], delivery.message.type),
+                    reason=refusal[0],
+                    error=refusal[1],
+                    fingerprint=fingerprint_of_reason(refusal[0], delivery.message.type),
                 )
 
     def _settle_if_not_runnable(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> bool:
@@ -280,7 +306,8 @@ class Batch(HandlerTransaction):
         return True
 
     def _park_behind(self, delivery: Delivery, state: str, writes: PendingWrites) -> None:
-        """Parks a message whose key is blocked. Behind a key that only waits, it only waits too."""
+        """Parks a message because its key is blocked. If the key is only in a wait queue, the message is recorded as waiting
+        too, instead of as being behind a failure."""
         self._park_message(delivery, writes, reason=state if state == KeyState.WAITING.value else "behind")
 
     def _park_message(self, delivery: Delivery, writes: PendingWrites, *, reason: str, error: str = "") -> None:
@@ -345,12 +372,14 @@ class Batch(HandlerTransaction):
             if delivery.queue in waiting:
                 self._park_behind(delivery, waiting[delivery.queue], writes)
             elif (yield from execute_bookkeeping(self._settle_out_of_sequence([delivery], writes))):
+                # The message had to wait at the earlier check, but may run now. Roll back and try again, since committing would
+                # leave an inbox row for a message that never ran.
                 raise Contended(Superseded("the key was freed in this moment"))
         yield from self._write_and_commit([delivery], writes, transaction)
 
 
 def _find_inbox_row_owners(part: Sequence[Delivery]) -> dict[Name, Delivery]:
-    """Returns for each name the message that its inbox row stands for: the first one that is not ignored."""
+    """Returns, for each (source, id), the message that its inbox row stands for: the first one that is not ignored."""
     owners: dict[Name, Delivery] = {}
     for delivery in part:
         if delivery.message is not None and delivery.decoded is not DecodeResult.IGNORE:
@@ -359,11 +388,15 @@ def _find_inbox_row_owners(part: Sequence[Delivery]) -> dict[Name, Delivery]:
 
 
 def _select_to_give_back(
-    part: Sequence[Delivery], left: Sequence[Delivery], outcomes: Mapping[Delivery, Outcome]
+    part: Sequence[Delivery], remaining: Sequence[Delivery], outcomes: Mapping[Delivery, Outcome]
 ) -> list[Delivery]:
-    """Returns the messages from the first one of ``left`` on that have not run. A batch handler may have run later ones. A dead
-    letter that one of these has passed stays dead: its next reader might find nothing wrong, and run it after its successor."""
-    unrun = set(left)
+    """Returns the messages to give back when a transaction ends early: those from the first of ``remaining`` on that have not
+    run. A batch handler may have run later ones.
+
+    A dead letter stays dead if a later message of its key has run. Otherwise its next reader might find nothing wrong with it,
+    and run it after its successor.
+    """
+    unrun = set(remaining)
     rest = list(dropwhile(lambda delivery: delivery not in unrun, part))
     last_runs = {d.ordering_key: index for index, d in enumerate(rest) if outcomes.get(d) is Outcome.PROCESSED}
     return [

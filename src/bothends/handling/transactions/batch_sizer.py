@@ -1,7 +1,7 @@
 """Learns how long handlers take, so that a transaction gets no more messages than fit into its time.
 
-A transaction owns its locks (on SQLite the whole file) until its last message has run. If it is cut off, all of its messages
-must run again.
+A transaction holds its locks (on SQLite the whole file) until its last message has run. If it is interrupted, all of its
+messages must run again.
 """
 
 from __future__ import annotations
@@ -16,17 +16,19 @@ from bothends.handling.transactions.delivery import DecodeResult, Delivery
 __all__ = ["BatchSizer"]
 
 _WEIGHT = 0.2
-"""Weight of the newest message in the average time of a message. So a call with five or more replaces the average: a batch
-handler's call takes hardly longer with more messages, and its transactions must soon get as many as fit."""
+"""The weight of the newest message in the average time per message. A call with five or more messages therefore replaces the
+average: a batch handler's call takes hardly longer with more messages, and its transactions should soon get as many as fit."""
 _WEIGHT_MIN = 0.01
 _WARN_EVERY_S = 60.0
 
 
 class BatchSizer:
-    """Sizes the batches of one consumer by how long its messages take; its threads share this object. ``transaction_s`` is the
-    time that several messages of one transaction may take together. ``clock`` returns the seconds of a monotonic clock; the
-    default is ``time.monotonic`` as it is when this object is made. ``timed`` gets each call, for metrics: type, seconds,
-    failed, and the task if it has run one."""
+    """Sizes the batches of one consumer by how long its messages take. The consumer's threads share this object.
+
+    ``transaction_s`` is the time that the messages of one transaction may take together. ``clock`` returns the seconds of a
+    monotonic clock; the default is ``time.monotonic`` as it is when this object is created. ``timed`` is called for each
+    handler call, for metrics, with the event type, the seconds, whether it failed, and the Django task if it ran one.
+    """
 
     def __init__(
         self,
@@ -48,7 +50,7 @@ class BatchSizer:
         each_s = seconds / messages
         known_s = self._message_s.get(type, each_s)
         if messages == 1 and seconds < self.transaction_s:
-            # Averaged over a whole transaction: one short delay near its end must not halve the next one.
+            # Average over about a whole transaction, so that one short delay near its end does not halve the next batch.
             share = known_s / self.transaction_s
             weight = _WEIGHT_MIN if share < _WEIGHT_MIN else min(_WEIGHT, share)
         else:
@@ -77,9 +79,9 @@ class BatchSizer:
         expects_wait: Callable[[Delivery], bool] | None = None,
         within_s: float = math.inf,
     ) -> list[Delivery]:
-        """Returns the first of ``deliveries`` that fit into one transaction, at least one. A type that takes longer than
-        that, or has not run yet, gets a transaction of its own. ``duplicates`` and messages that wait will not run, and take
-        no time. ``within_s`` shortens the transaction's time."""
+        """Returns the leading ``deliveries`` that fit into one transaction's time, and at least one. An event type that takes
+        longer than that, or has not run yet, gets a transaction of its own. ``duplicates`` and messages that will wait do not
+        run, and take no time. ``within_s`` shortens the available time."""
         within_s = min(within_s, self.transaction_s)
         taken: list[Delivery] = []
         sum_s = 0.0

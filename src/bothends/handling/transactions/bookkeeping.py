@@ -1,4 +1,4 @@
-"""Says what an error means in the statements that a worker sends before its handlers run."""
+"""Classifies errors in the statements that a worker sends before its handlers run."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ __all__ = ["execute_bookkeeping"]
 
 
 def execute_bookkeeping(steps: Commands[Any]) -> Commands[Any]:
-    """Runs the worker's own SQL while no handler has run in the transaction. An error is then an outage, never a
-    failed run."""
+    """Executes the worker's own SQL while no handler has run in the transaction. An error then never counts as a failed run: a
+    lock conflict raises Contended, and any other error StoreUnavailable."""
     try:
         return (yield from steps)
     except Released:

@@ -46,15 +46,15 @@ T = TypeVar("T")
 
 
 class Control(enum.Enum):
-    """Commands without a parameter."""
+    """The runner commands that take no parameter."""
 
     COMMIT = "commit"
     ROLLBACK = "rollback"
     FENCE = "fence"
-    """Raises ``Released`` if this worker must not commit. Else the answer is true if more handlers may be called; what has
-    begun may outlast its partition."""
+    """Raises ``Released`` if this worker must not commit. Otherwise the answer says whether more handlers may be called. A run
+    that has already begun may commit even after its partition was revoked."""
     SHARED = "shared"
-    """Lets other runs go on after ``Exclusive``."""
+    """Lets other runs start again after ``RequestExclusiveRun``."""
     CONNECT = "connect"
     """Opens and closes one more connection. Raises ``ExtraConnectionFailed``."""
 
@@ -65,7 +65,7 @@ class ExtraConnectionFailed(StoreUnavailable):
 
 
 class Turn(enum.Enum):
-    """The answer to ``Exclusive``."""
+    """The runner's answer to ``RequestExclusiveRun``: whether a crash suspect must wait, runs alone, or runs beside others."""
 
     WAIT = "wait"
     EXCLUSIVE = "exclusive"
@@ -74,20 +74,22 @@ class Turn(enum.Enum):
 
 
 class Exclusive(NamedTuple):
-    """Asks that nothing else runs in this process, and makes new runs wait. With ``whole`` the answer is never SHARED."""
+    """A command that asks for a crash suspect to run while nothing else runs in this process, and makes new runs wait. With
+    ``whole``, the run is exclusive from start to end, and the answer is never SHARED."""
 
     whole: bool
 
 
 class Lapse(NamedTuple):
-    """Lets the exclusive run lapse after a few seconds. Its start marker ``run`` must first be given these ``lapses``."""
+    """A command that ends a crash suspect's exclusivity after a few seconds. Before that happens, ``lapses`` must be stored in
+    its start marker, whose id is ``run``."""
 
     run: int
     lapses: int
 
 
 class Pause(NamedTuple):
-    """Waits between two tries of a transaction."""
+    """A command to sleep for ``seconds``, for example between two tries of a transaction."""
 
     seconds: float
 
@@ -125,7 +127,7 @@ class SendPipeline(NamedTuple):
 
 
 class HandlerResult(Struct):
-    """The facts of a handler's run. ``verdict`` decides what they mean."""
+    """The facts about how a handler's run ended. The function ``verdict`` decides what they mean for the transaction."""
 
     error: BaseException | None = None
     rows_added: list[OutboxRow] = field(default_factory=list)
@@ -144,9 +146,9 @@ class HandlerResult(Struct):
     raised: BaseException | None = None
     """The latest error or cancellation of a statement on the worker's connection, unless it follows from an earlier one."""
     stopped: bool = False
-    """Whether ``error`` is the worker's own, which a call of ``ctx`` has met."""
+    """Whether ``error`` was raised by the worker itself, inside a method of ``ctx``."""
     waited_s: float = 0.0
-    """The part of the run in which it has waited for connections."""
+    """The seconds of the run that were spent waiting for connections."""
     needs_no_rollback: bool = False
     """Whether the run has failed without reading or changing anything in the transaction, which is still in order."""
 
@@ -169,24 +171,26 @@ Commands: TypeAlias = "Generator[Command, Any, T]"
 
 
 class Released(BothendsError):
-    """The work is given back, and no failed run is counted. Another worker does it, or this one later."""
+    """Ends a work item and gives its messages back, without counting a failed attempt. Another worker handles them, or this one
+    does later."""
 
 
 class NotBegun(Released):
-    """A handler was not called, since no more may begin. The transaction is as it was, and may still be committed."""
+    """A handler was not called, because no more handlers may begin. The transaction is unchanged, and may still be
+    committed."""
 
     def __init__(self) -> None:
         super().__init__("no more handlers may begin")
 
 
 class Abandoned(BaseException):
-    """Ends the thread of a handler that has returned too late. Its transaction object is another thread's now, so no step
-    may catch this."""
+    """Ends the thread of a handler that returned after its timeout. Its transaction object now belongs to another thread, so no
+    step may catch this."""
 
 
 class Superseded(BaseException):
-    """Ends an effects handler within ``ctx.begin()``, because its message is done or its key has to wait. It is no error:
-    ``except Exception`` must not stop it."""
+    """Ends a handler with ``effects=True`` inside ``ctx.begin()``, because its message is already done or its key has to wait.
+    This is not an error, so ``except Exception`` must not catch it."""
 
 
 def begin_with(steps: Steps[T]) -> Commands[T]:

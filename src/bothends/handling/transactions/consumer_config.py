@@ -36,7 +36,7 @@ class ConsumerConfig:
     number: int
     """The consumer's number in the database, from ``register``."""
     group: str
-    """Its consumer group, which stays the same when the consumer is renamed."""
+    """The consumer's group name, which stays the same when the consumer is renamed."""
     store: Store
     worker: str
     """Names this process in its start markers."""
@@ -47,12 +47,14 @@ class ConsumerConfig:
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
     excuses: Excuses = field(default_factory=Excuses)
     waiting_calls: list[None] = field(default_factory=list)
-    """Counts the calls of ``ctx.once`` that wait for another worker's lease. A list, since several threads change it."""
+    """Has one entry for each ``ctx.once`` call that is waiting for another worker's lease. It is a list instead of a number
+    because several threads change it."""
     batch_sizer: BatchSizer = field(default_factory=BatchSizer)
     watch: Callable[[], Callable[[], Silence]] = lambda: lambda: Silence.NONE
-    """Begins to watch this process and the database. Returns a function that tells which has stood still since then."""
+    """Starts watching this process and the database for long pauses. Returns a function that reports which of them has paused
+    since then."""
     by_message: bool = False
-    """Emitted events go into PostgreSQL's log alone (``relay_source`` is ``message``)."""
+    """Whether emitted events are written only to PostgreSQL's write-ahead log (``relay_source`` is ``message``)."""
     registry: Registry | None = None
     """Set if the consumer reads Avro."""
     pipeline: bool = False
@@ -62,15 +64,16 @@ class ConsumerConfig:
     prefix: str = ""
     """The setting ``group_prefix``."""
     on_queues: bool = False
-    """Whether the broker has no positions."""
+    """Whether the broker has queues instead of a log with positions."""
     recovered: Mapping[str, Recovery] = field(default_factory=dict)
-    """By topic, the records that it reads again because the broker has lost its position."""
+    """By topic, the records that the consumer reads again because the broker has lost its position."""
     former_types: Mapping[str, float] = field(default_factory=dict)
-    """The types for which only another release of the consumer has had a handler, each with the Unix time when it left."""
+    """The event types that only another release of the consumer had a handler for, each with the Unix time at which that
+    handler was removed."""
     gates: Sequence[Gate] = ()
-    """What may make its messages wait at no attempt, in the order in which it is asked."""
+    """The gates that may make the consumer's messages wait without using a retry, in the order in which they are asked."""
     outages: OutageGate = field(default_factory=OutageGate)
-    """Becomes the first of the gates, so that a message that is set aside uses up no limit."""
+    """The gate for outages of other systems. It becomes the first gate, so that a message that it parks uses up no limit."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "gates", (self.outages, *(gate for gate in self.gates if not isinstance(gate, OutageGate))))
@@ -87,26 +90,26 @@ class ConsumerConfig:
 
     @property
     def silent_s(self) -> float:
-        """Seconds of silence after which either side gives up a connection by itself. It is the backstop for a frozen worker
-        that no other process ends, and for a network that swallows bytes."""
+        """Seconds without traffic after which the worker or the server gives up a connection by itself. This is the last resort
+        for a frozen worker that no other process ends, and for a network that drops packets."""
         return self.consumer.timeout_s + self.lease_s
 
     @property
     def claim_s(self) -> float:
-        """Seconds after which nobody waits for the run of a start marker, even if its worker lives. That is enough for a run
-        that fails behind others, and runs again alone."""
+        """The age in seconds after which other workers stop waiting for a start marker's run, even if its worker is alive. That
+        is long enough for a run that fails after others in its transaction, and then runs again alone."""
         return 2 * self.silent_s
 
     @property
     def retry(self) -> Retry:
-        """The consumer's policy. With ``at_most_once`` no message runs a second time."""
+        """The consumer's retry policy. With ``at_most_once`` no message runs a second time."""
         return _NO_RETRY if self.consumer.at_most_once else self.consumer.retry
 
     def retry_of(self, handler: Handler | None) -> Retry:
         return self.retry if handler is None or handler.retry is None else handler.retry
 
     def timeout_of(self, handler: Handler | None) -> float:
-        """Returns the seconds for one run."""
+        """Returns the timeout in seconds for one run of this handler."""
         return self.consumer.timeout_s if handler is None or handler.timeout_s is None else handler.timeout_s
 
     def open_runs(self) -> Steps[list[OpenRun]]:

@@ -1,4 +1,5 @@
-"""Declares what gates and replies read of a ``ConsumerConfig``. They cannot import it, since it has the gates."""
+"""Declares the part of ``ConsumerConfig`` that gates and replies read. They cannot import that class, because it refers to the
+gates."""
 
 from __future__ import annotations
 
@@ -15,6 +16,8 @@ __all__ = ["ConsumerView"]
 
 
 class ConsumerView(Protocol):
+    """The read-only part of ``ConsumerConfig`` that gates and replies use."""
+
     @property
     def consumer(self) -> Consumer: ...
     @property

@@ -1,12 +1,12 @@
-"""Remembers the crash suspects: messages whose transaction was open when a process died.
+"""Tracks the crash suspects: messages whose transaction was open when a process died.
 
-Each suspect runs exclusively in its process, so that the next death shows which one causes it. So that a slow suspect does
-not stop all other consumers, its exclusive run *lapses* after a few seconds, and a death after that is charged to no message.
-After ``LAPSES_MAX`` such deaths it is exclusive for its whole run.
+Each suspect runs exclusively in its process, so that the next crash shows which one causes it. A slow suspect must not stop all
+other consumers, so its exclusivity *lapses* after a few seconds, and a crash after that is charged to no message. After
+``LAPSES_MAX`` such crashes, the suspect is exclusive for its whole run.
 
-A death amid hundreds of slow runs must not make them run one by one. So a *crowd* of suspects runs shared, as if each had
-lapsed. After ``LAPSES_MAX`` deaths only a part of it runs at a time. The next death leaves that part as a smaller crowd, and so
-on until few enough are left to run exclusively.
+A crash during hundreds of slow runs must not make them run one by one. So a large group of suspects, a *crowd*, runs
+concurrently, as if each had lapsed. After ``LAPSES_MAX`` crashes, only a part of the crowd runs at a time. The next crash
+leaves that part as a smaller crowd, and so on until few enough are left to run exclusively.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ __all__ = ["CROWD_MIN", "CrashSuspect", "CrashSuspects", "Name", "names_of"]
 
 Name = tuple[str, str]
 CROWD_MIN = 33
-"""So many start markers make a crowd. A batch has one marker, and its messages are quick enough to run one by one."""
+"""Suspects are treated as a crowd from this many start markers on. A batch has only one marker, and its messages are quick
+enough to run one by one."""
 _PARTS = 8
-"""A crowd that has used up its lapses runs in so many parts."""
+"""A crowd that has used up its lapses is divided into this many parts."""
 
 
 def names_of(run: OpenRun) -> set[Name]:
@@ -33,19 +34,20 @@ def names_of(run: OpenRun) -> set[Name]:
 
 @dataclass(slots=True)
 class CrashSuspect:
-    """Only the thread that has the message changes this."""
+    """The crash history of a message that was running when a process died. Only the thread that handles the message changes
+    it."""
 
     crashes: int = 0
-    """Deaths that are charged to the message so far."""
+    """The number of crashes that have been charged to the message so far."""
     lapses: int = 0
-    """Deaths that were charged to no message, because it was not exclusive at the time."""
+    """The number of crashes that were charged to no message, because this one was not running exclusively at the time."""
     alone: list[int] = field(default_factory=list)
-    """The start markers that name no other message. Its next one replaces them."""
+    """The ids of the start markers that name only this message. Its next start marker replaces them."""
     shared: dict[int, set[Name]] = field(default_factory=dict)
-    """The start markers that it shares with others, each with those of its messages that are not done."""
+    """The start markers that this message shares with others, each with those of its messages that are not done yet."""
     peers: int = 0
-    """The number of start markers with at least as many lapses. It does not fall as these are done, or the last of a crowd
-    would run one by one."""
+    """The number of start markers with at least as many lapses as this suspect. It does not decrease as those are done, or the
+    last suspects of a crowd would run one by one."""
 
     @property
     def is_in_crowd(self) -> bool:
@@ -53,8 +55,8 @@ class CrashSuspect:
 
 
 class CrashSuspects:
-    """The suspects of one consumer in one process. It needs no lock: ``load`` replaces all of them with one assignment, and
-    if two threads finish a shared marker at once, it is deleted twice."""
+    """The crash suspects of one consumer in one process. No lock is needed: ``load`` replaces all suspects with one assignment,
+    and if two threads finish a shared start marker at once, it is merely deleted twice."""
 
     def __init__(self) -> None:
         self._by_name: dict[Name, CrashSuspect] = {}
@@ -65,13 +67,14 @@ class CrashSuspects:
         return len(self._by_name)
 
     def load(self, runs: Iterable[OpenRun]) -> None:
-        """Loads the start markers that were left open. A death is only charged if the message ran exclusively and the
-        worker's connection is gone; a worker that still has its connection is alive."""
+        """Replaces the suspects with the messages of these leftover start markers. A crash is charged only if the message ran
+        exclusively and the worker's connection is gone; a worker that still has its connection is alive."""
         by_name: dict[Name, CrashSuspect] = {}
         markers: Counter[int] = Counter()
         for run in runs:
             names = names_of(run)
-            lapses = max(0, run.lapses - (run.alive and not run.alone))  # a lapsed run counts a death in advance
+            # A lapsed run's marker counts a crash in advance. Subtract that one while its worker is alive.
+            lapses = max(0, run.lapses - (run.alive and not run.alone))
             markers[lapses] += 1
             for name in names:
                 suspect = by_name.setdefault(name, CrashSuspect())
@@ -88,11 +91,12 @@ class CrashSuspects:
         self._by_name = by_name
 
     def enter(self, name: Name, suspect: CrashSuspect) -> bool:
-        """Returns whether a suspect of a crowd may run now. It then must ``leave``."""
+        """Returns whether a suspect that belongs to a crowd may run now. If so, the caller must call ``leave`` afterwards."""
         if suspect.lapses < LAPSES_MAX:
             return True
         running = self._running.setdefault(suspect.lapses, set())
-        running.add(name)  # first, so that two threads never take the last place
+        # Add before counting, so that two threads never both take the last place.
+        running.add(name)
         if len(running) <= -(-suspect.peers // _PARTS):
             return True
         running.discard(name)
@@ -112,6 +116,6 @@ class CrashSuspects:
         suspect = self._by_name.pop(name, None)
         if suspect is None:
             return ()
-        for left in suspect.shared.values():
-            left.discard(name)
-        return suspect.alone + [run for run, left in suspect.shared.items() if not left]
+        for unfinished in suspect.shared.values():
+            unfinished.discard(name)
+        return suspect.alone + [run for run, unfinished in suspect.shared.items() if not unfinished]

@@ -89,8 +89,9 @@ def _sanitize_header_name(name: str) -> str:
 
 
 def read_redrive_number(record: Record, group: str) -> int:
-    """Returns the number of the redrive that ``record`` asks of ``group``; 0 if it asks for none. A header value that a
-    person wrote asks every consumer that has the message among its dead letters."""
+    """Returns the number of the redrive that ``record`` requests from the consumer ``group``, or 0 if it requests none. A
+    header value in any other format, such as one that a person wrote, requests a redrive from every consumer that has the
+    message as a dead letter."""
     for name, value in record.headers:
         if name == REDRIVE:
             numbered = _NUMBERED.fullmatch(value.decode(errors="replace"))
@@ -112,10 +113,10 @@ def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: Known
     if known.state not in (InboxState.DEAD.value, InboxState.DISCARDED.value):
         was_edited = yield from was_edited_to(admin, config.number, delivery.name, content_hash(body))
         return Outcome.DUPLICATE if was_edited or known.hash == delivery.hash else None
-    found = yield from lock_dead_letter(admin, config.number, delivery.name, hash=delivery.hash, inbox_hash=known.hash)
-    if found is None or number <= found.redrives:
+    letter = yield from lock_dead_letter(admin, config.number, delivery.name, hash=delivery.hash, inbox_hash=known.hash)
+    if letter is None or number <= letter.redrives:
         return Outcome.DUPLICATE
-    dead_letter = found.id
+    dead_letter = letter.id
     actor = Actor(REDRIVE, f"published again: {':'.join(map(str, delivery.record.origin))}")
     yield from reopen_dead_letter(admin, dead_letter)
     yield from edit(admin, dead_letter, body, actor)

@@ -56,7 +56,8 @@ class DecodeResult(enum.Enum):
 
     RUN = "run"
     IGNORE = "ignore"
-    """No handler for its type, in a topic, or an upcaster has dropped it. It is acknowledged without an inbox row."""
+    """The record is from a topic and has no handler for its type, or an upcaster has dropped it. It is acknowledged without an
+    inbox row."""
     NEWER = "newer"
     """The event's version is newer than this process knows, as in a rolling upgrade."""
     BROKEN = "broken"
@@ -64,17 +65,18 @@ class DecodeResult(enum.Enum):
 
 
 class Waiting(NamedTuple):
-    """Says that a message is to be parked without using a retry, with its key in this line."""
+    """Says that a message must be parked without using a retry, and that its key joins the wait queue named ``line``."""
 
     line: str
     error: str = ""
-    """What operators are shown with the message."""
+    """The text that operators see with the parked message."""
     last: bool = False
-    """Whether a retried key goes to the end of the line, and not back to its turn."""
+    """Whether a retried key goes to the end of the wait queue instead of back to its old place."""
 
 
 class OwedCall(Protocol):
-    """The call of ``on_dead`` that a dead letter is owed. ``on_dead.py`` implements and explains it."""
+    """The interface of the ``on_dead`` call that must be made for a new dead letter. ``on_dead.py`` implements and explains
+    it."""
 
     stand_in: Delivery
     report: OnDeadReport | None
@@ -107,7 +109,7 @@ class Delivery(msgspec.Struct, eq=False):
     crashes: int = 0
     history: str = "[]"
     stored: StoredMessage | None = None
-    """The parked message from which it was read."""
+    """The parked message from which this delivery was read. None if it came from the broker."""
     failure: Failure | None = None
     outcome: Outcome | None = None
     contentions: int = 0
@@ -115,31 +117,34 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether a batch handler's call or a pipeline with this message has failed. It then gets an ordinary call of its own,
     which shows whether it is to blame."""
     begun: bool = False
-    """Whether its handler was called."""
+    """Whether the message's handler has been called."""
     doubtful_runs: int = 0
-    """Its runs that are not in its history yet and may have had an effect: all that did not end with ``NotSent``."""
+    """The number of the message's runs that are not in its history yet and may have had an effect: all that did not end with
+    ``NotSent``."""
     preceding_runs: int = 0
-    """How many messages had run before it in the transaction in which it failed. It then runs again alone, which shows
-    whether it is to blame."""
+    """How many messages had run before this one in the transaction in which it failed. It then runs again alone, which shows
+    whether it is at fault."""
     timeout_excused: bool = False
-    """Whether a timeout was not charged to it, because the database may have caused it. The next one is."""
+    """Whether one timeout of this message was not counted as a failed attempt, because the database may have caused it. The
+    next one is counted."""
     unknown: dict[str, OutcomeUnknown] | None = None
     """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
     asked: Sequence[str] = ()
     """The names in ``effects`` of the requests that its latest run has sent with ``ask``."""
     answered: set[str] | None = None
-    """The ``ctx.once`` calls of its latest run that got an answer."""
+    """The names of the ``ctx.once`` calls in the message's latest run that got an answer."""
     circuit_names: Sequence[str] = ()
-    """The names of its circuits, once they are needed."""
+    """The names of the circuits that apply to the message. Computed when first needed."""
     circuits: dict[str, Circuit] | None = None
-    """Those that existed before its latest run."""
+    """The message's circuits that existed before its latest run, by name."""
     sequence: tuple[Entity, int] | None = None
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES
     dropped: bool = False
-    """Whether its id is noted although it does not run: an upcaster has dropped its event, or its handler has left."""
+    """Whether the message's id is recorded although it does not run: an upcaster has dropped its event, or its handler was
+    removed."""
     resent: Resent | None = None
-    """Set if it may be an old copy."""
+    """Set if the message may be an old copy: from a resend, a restored backup or a recovery."""
     _quotable: dict[str, str] | None = None
     _other_bodies: Sequence[bytes] = ()
     name: tuple[str, str] = ("", "")
@@ -149,19 +154,20 @@ class Delivery(msgspec.Struct, eq=False):
     scopes: Scopes | None = None
     """Sentry's scopes of its latest run."""
     error: BaseException | None = None
-    """What has made it a dead letter. Saved only for Sentry, since it refers to the handler's frames."""
+    """The exception that made the message a dead letter. Kept only if Sentry is active, because it refers to the handler's
+    frames."""
     about_run: dict[str, str] | None = None
-    """What its history is to record of the latest run, if that fails."""
+    """Extra details of the latest run, which are added to the message's history if that run fails."""
     may_be_committed: bool = False
-    """Whether a COMMIT of its run got no answer, and no later run can show that it has not landed."""
+    """Whether the COMMIT of one of the message's runs got no answer, and no later run can show that it failed."""
     on_dead: OwedCall | None = None
     """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
     waiting: Waiting | None = None
-    """Set if it must not run now, although nothing is wrong with it."""
+    """Set if the message must not run now, although nothing is wrong with it."""
     uses: Sequence[Use] | None = None
-    """Its limits, once they are read."""
+    """The limits that apply to the message. None until they have been read."""
     slot_s: float | None = None
-    """The time of that clock for which it has slots of its limits."""
+    """The time, by ``BatchSizer.clock``, for which the message has reserved slots of its limits."""
 
     def __post_init__(self) -> None:
         if (message := self.message) is not None:
@@ -169,7 +175,7 @@ class Delivery(msgspec.Struct, eq=False):
 
     @property
     def queue(self) -> OrderingKey:
-        """The key behind which it waits if that key is blocked."""
+        """The ordering key under which the message is parked if that key is blocked."""
         if self.stored is not None:
             return self.stored.queue
         if self.message is not None and self.message.key is not None:
@@ -178,7 +184,7 @@ class Delivery(msgspec.Struct, eq=False):
 
     @property
     def is_runnable(self) -> bool:
-        """Whether its next transaction is to call its handler, as far as is known before that begins."""
+        """Whether the message's next transaction will call its handler, as far as is known before that transaction begins."""
         return self.decoded is DecodeResult.RUN and self.failure is None and self.waiting is None
 
     @property
@@ -187,8 +193,8 @@ class Delivery(msgspec.Struct, eq=False):
 
     @property
     def batch(self) -> Hashable | None:
-        """Messages with the same value may share a call of a batch handler; None stands for a call of its own. A message
-        that has failed before must not share one, so that ``ctx.attempt`` is right for every message of a call."""
+        """The batch key. Messages with the same value may share a call of a batch handler, and None means a call of its own. A
+        message that has failed before must not share a call, so that ``ctx.attempt`` is right for every message of a call."""
         handler = self.handler
         return (
             handler.event.type
@@ -211,8 +217,8 @@ class Delivery(msgspec.Struct, eq=False):
         return hide_all((self,), text)
 
     def may_quote(self, bodies: Iterable[bytes]) -> None:
-        """Notes what its handler gets besides the message, so that ``hide`` knows those values too. Each body counts
-        at once, since an upcaster that makes the next may log."""
+        """Registers other message bodies that the handler receives, so that ``hide`` redacts their values too. Each body takes
+        effect at once, because the upcaster that produces the next one may log."""
         if self.redactor:
             noted: list[bytes] = []
             self._other_bodies = noted
@@ -224,7 +230,8 @@ class Delivery(msgspec.Struct, eq=False):
     def read_quotable(self, message: Message) -> dict[str, str]:
         if self._quotable is None:
             headers = self.record.headers
-            self._quotable = self.redactor.quotable(message.body, headers)  # serves an upcaster that logs, too
+            # Set this before the upcasters run below, because one of them may log.
+            self._quotable = self.redactor.quotable(message.body, headers)
             decoded = self.event is not None or self.problem is not None
             if self.handler is not None and decoded and (others := list(readings(message, self.handler.event))):
                 self._quotable = self.redactor.quotable(message.body, [*headers, *others])
@@ -238,8 +245,8 @@ class Delivery(msgspec.Struct, eq=False):
         self.why = reason, error, fingerprint
         if self.doubtful_runs:
             self.history = history_with_undone_run(self.history, attempt=self.attempts + 1)
-        if (was := self.stored) is not None:
-            return was._replace(
+        if (stored := self.stored) is not None:
+            return stored._replace(
                 attempts=self.attempts,
                 crashes=self.crashes,
                 history=self.history,
@@ -270,8 +277,8 @@ class Delivery(msgspec.Struct, eq=False):
         )
 
     def begin(self) -> None:
-        """Prepares a run. Decodes the event again if it has had a run before, since handlers may change their event.
-        Raises Undecodable if a validator or an upcaster of the event refuses it this time."""
+        """Prepares the message for a run. Decodes the event again if it has run before, because handlers may modify their
+        event. Raises Undecodable if a validator or an upcaster refuses the event this time."""
         if self.begun and self.event is not None:
             assert self.message is not None
             assert self.handler is not None
@@ -282,7 +289,7 @@ class Delivery(msgspec.Struct, eq=False):
         self.doubtful_runs += 1
 
     def charge(self, failure: Failure) -> None:
-        """Counts the run that has just failed."""
+        """Records a failed run as an attempt of this message."""
         self.preceding_runs = 0
         if self.begun and not (self.doubtful_runs or history_has_run(self.history)):
             failure = replace(failure, history=history_with_not_sent(failure.history))
@@ -328,7 +335,8 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
     except Undecodable as error:
         return Delivery(record, DecodeResult.BROKEN, hash=content_hash(record.value), problem=error)
     handler = consumer.handlers.get(message.type)
-    if handler is None and queue_of(record.origin.topic) is not None:  # acknowledged, it would be gone for everybody
+    # A queue delivers a message only once, so acknowledging it would lose it for every consumer.
+    if handler is None and queue_of(record.origin.topic) is not None:
         problem = Undecodable(
             f"no handler for the type {message.type!r}, only for {', '.join(sorted(consumer.handlers))}; its type is its "
             f"property type, or what format=ForeignJson(type=...) says",
@@ -405,19 +413,23 @@ def with_body(delivery: Delivery) -> Delivery:
 
 def _read_sequence(delivery: Delivery, handler: Handler) -> None:
     try:
-        found = sequence_of(delivery.event, handler.event)
+        sequence = sequence_of(delivery.event, handler.event)
     except Exception as error:  # the key may be a function of the application
         delivery.decoded = DecodeResult.BROKEN
         delivery.problem = Undecodable(quote_error(error), reason="schema")
         return
-    if found is not None:
-        delivery.sequence = Entity(delivery.queue.topic, queue_key(found[0]).decode()), found[1]
+    if sequence is not None:
+        delivery.sequence = Entity(delivery.queue.topic, queue_key(sequence[0]).decode()), sequence[1]
 
 
 def hide_all(deliveries: Sequence[Delivery], text: str) -> str:
     """Redacts a text that may quote any of these messages."""
-    found = [(one.redactor, one.read_quotable(one.message)) for one in deliveries if one.redactor and one.message is not None]
-    return found[0][0].hide_quoted([quotable for _, quotable in found], text) if found else text
+    redactions = [
+        (delivery.redactor, delivery.read_quotable(delivery.message))
+        for delivery in deliveries
+        if delivery.redactor and delivery.message is not None
+    ]
+    return redactions[0][0].hide_quoted([quotable for _, quotable in redactions], text) if redactions else text
 
 
 def log_fields(consumer: str, deliveries: Sequence[Delivery], attempt: int | None = None) -> dict[str, object]:

@@ -14,22 +14,23 @@ DEADLOCK = "its transaction has lost a deadlock"
 
 
 class Discard(NamedTuple):
-    """The discarded runs of one transaction. ``reason`` quotes no message."""
+    """The runs of one transaction that were thrown away. ``reason`` never quotes a message."""
 
     deliveries: Sequence[Delivery]
     reason: str
     is_routine: bool
-    """Whether it is the price of sharing a transaction or a row, and no sign of trouble."""
+    """Whether this is a normal cost of sharing a transaction or a row, and does not indicate a problem."""
 
 
 class DiscardedRuns:
-    """Collects the discarded runs of one work. Only the thread that has the work uses it."""
+    """Collects the runs of one work item that were rolled back without using a retry, so that they can be logged. Only the
+    thread that owns the work item uses it."""
 
     def __init__(self) -> None:
         self.runs: list[Sequence[Delivery]] = []
         """The handler calls of the open transaction."""
         self._failed: list[Delivery] = []
-        """Messages whose run was charged to them. It counts once that is stored."""
+        """The messages whose run counts as a failed attempt. That takes effect only once the failure is stored."""
         self._unreported: list[Discard] = []
 
     def committed(self) -> None:
@@ -44,8 +45,8 @@ class DiscardedRuns:
             self._unreported.append(Discard(unspent, reason, is_routine))
 
     def lost(self, error: Exception) -> bool:
-        """Notes that an error which costs no attempt has ended the open transaction; its COMMIT may have landed all the same.
-        Returns whether that has cost a run."""
+        """Records that an error that uses no retry has ended the open transaction, whose COMMIT may have succeeded all the
+        same. Returns whether any run was discarded."""
         is_outage = isinstance(error, StoreUnavailable)
         reason = "its connection was lost, or the database cannot work" if is_outage else type(error).__name__
         before = len(self._unreported)
@@ -53,7 +54,8 @@ class DiscardedRuns:
         return len(self._unreported) > before
 
     def given_back(self, reason: Callable[[], str]) -> None:
-        """Notes that the work has ended. ``reason`` is called only if that has cost a run."""
+        """Records that the work item has ended, and discards the runs whose outcome was not stored. ``reason`` is called only
+        if there are any."""
         ran = [*self._failed, *(delivery for call in self.runs for delivery in call)]
         self.runs = []
         self._failed = []
@@ -65,5 +67,5 @@ class DiscardedRuns:
 
     def take(self) -> list[Discard]:
         """Returns what was discarded since the last call."""
-        found, self._unreported = self._unreported, []
-        return found
+        discarded, self._unreported = self._unreported, []
+        return discarded

@@ -1,7 +1,7 @@
-"""Remembers the runs that have failed at no attempt, while a gate lets their message wait.
+"""Remembers a message's failures that used no retry, for the time in which a gate makes the message wait.
 
-A message is excused only so many lock conflicts and timeouts. A parked one is read anew, so under a slow limit it would be
-excused for ever, and use up all slots of its line.
+Only a limited number of lock conflicts and timeouts per message go uncharged. A parked message is read anew and loses those
+counts. Under a slow limit it would therefore be repeated forever, and use up all slots of its wait queue.
 """
 
 from __future__ import annotations
@@ -13,19 +13,22 @@ __all__ = ["Excuses"]
 
 _REMEMBERED_MAX = 10_000
 LOST_CONNECTIONS_MAX = 5
-"""Runs of one attempt that may lose a connection which they have opened themselves. The database accepted connections before
-each of them, so a run that loses yet another probably breaks it, and repeats its outside calls each time."""
+"""The number of runs of one attempt that may lose a connection that they opened themselves, without using a retry. The database
+accepted connections before each of these runs, so a run that loses yet another one probably breaks it itself, and repeats its
+external calls each time."""
 
 
 class Excuses:
-    """Those of one consumer in one process. Threads share it without a lock, since a lost update only costs further tries."""
+    """Counts the lock conflicts, timeouts and lost connections that were not charged to a message, for one consumer in one
+    process. Threads share it without a lock, because a lost update only causes further tries."""
 
     def __init__(self) -> None:
         self._by_name: dict[Name, tuple[int, bool]] = {}
         self._lost_connections: dict[Name, int] = {}
 
     def excuse_lost_connection(self, name: Name) -> bool:
-        """Counts a run that has lost a connection to the consumer's database. Returns whether that is taken for an outage."""
+        """Counts a run that has lost a connection to the consumer's database. Returns whether that is still treated as an
+        outage, which uses no retry."""
         if len(self._lost_connections) >= _REMEMBERED_MAX:
             self._lost_connections.clear()
         count = self._lost_connections.pop(name, 0) + 1

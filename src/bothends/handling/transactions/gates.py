@@ -1,8 +1,8 @@
-"""Decides before a transaction, and outside of it, which messages may run now and which wait without using a retry.
+"""Decides before a transaction, and outside of it, which messages may run now and which must wait without using a retry.
 
-A *gate* is one reason for waiting, such as a limit. It sets ``Delivery.waiting``, and the transaction then parks the message
-and puts its key into a line (``stores/common/lines.py``). Gates are the only authority: a key that is woken asks again, and so
-does a transaction that was rolled back.
+A *gate* represents one reason for waiting, such as a limit. It sets ``Delivery.waiting``, and the transaction then parks the
+message and puts its key into a wait queue (``stores/common/lines.py``). Only the gates decide: a key that is woken must pass
+them again, and so must the messages of a transaction that was rolled back.
 
     set_aside ─▶ reserve ─▶ start marker ─▶ confirm ─▶ BEGIN ─▶ find_deadline_s ─▶ handlers
 """
@@ -26,67 +26,76 @@ __all__ = ["Gate", "LineRoom", "Passage", "TooLate", "wait_behind"]
 
 
 class LineRoom(NamedTuple):
-    """How many of a line's first keys should be due now, and the seconds after which that may be more."""
+    """How many keys at the front of a wait queue may be woken now, and after how many seconds there may be capacity for
+    more."""
 
     keys: int
     again_s: float
     newest: int = 0
-    """How many of its last keys should be due too."""
+    """How many keys at the end of the wait queue should be woken too."""
 
 
 class TooLate(Exception):
-    """What the gates have allowed has lapsed before a handler was called. The messages must pass them anew."""
+    """The gates' permission to run has expired before a handler was called. The messages must pass the gates again."""
 
 
 class Gate:
-    """Lets everything pass. All threads of a consumer share its gates. No transaction is open when a method that has commands
-    is called, nor may one be left open."""
+    """The base class of the gates, each of which may make messages wait for one reason, such as a limit or an outage. This
+    class lets every message pass.
+
+    All threads of a consumer share its gates. No transaction is open when a method that yields commands is called, and none may
+    be left open.
+    """
 
     prefix = ""
-    """How the names of its lines begin. A line that belongs to no gate is woken as fast as its keys can run."""
+    """The prefix of the names of this gate's wait queues. A wait queue that belongs to no gate is woken as fast as its keys can
+    run."""
 
     def is_active(self) -> bool:
-        """Returns whether it must be asked at all. Is called for each transaction."""
+        """Returns whether this gate must be asked at all. Called for each transaction."""
         return True
 
     def expects_wait(self, delivery: Delivery) -> bool:
-        """Guesses whether a new message will wait. Many of those fit into a batch, however slow their handler is."""
+        """Guesses whether a new message will have to wait. Many such messages fit into one batch, however slow their handler
+        is."""
         return False
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        """Sets ``waiting`` of those that must wait in any case. It gets all messages of a batch that still need a run, so that
-        they can be parked together."""
+        """Sets ``waiting`` on the messages that must wait in any case. Receives all messages of a batch that still need a run,
+        so that they can be parked together."""
         yield from ()
 
     def reserve(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
-        """Returns the first messages of ``part``, which the next transaction is to run or park. It may set ``waiting``, and
-        may pause: no start marker is open."""
+        """Reserves capacity, and returns the leading messages of ``part`` that the next transaction is to run or park. It may
+        set ``waiting``, and it may pause, because no start marker is open."""
         yield from ()
         return part
 
     def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
-        """Returns the first messages of ``part`` that may still go on, now that their start marker is written. It may
-        return none, and must not set ``waiting``."""
+        """Returns the leading messages of ``part`` that may still run, now that their start marker is written. It may return
+        none, and must not set ``waiting``."""
         yield from ()
         return part
 
     def find_deadline_s(self, config: ConsumerView, runs: Sequence[Delivery]) -> float | None:
-        """Is called once, right before the first of these handlers. Returns the time of ``BatchSizer.clock`` after which no
-        further one may be called, or None if it is too late even for the first."""
+        """Returns the time, by ``BatchSizer.clock``, after which no further handler of ``runs`` may be called, or None if it is
+        too late even for the first. Called once, right before the first handler."""
         return math.inf
 
     def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
-        """Returns the room in these of its lines. Nothing is woken in a line that it leaves out."""
+        """Returns how many keys may be woken in each of these wait queues. No key is woken in a queue that is missing from the
+        result."""
         yield from ()
         return {}
 
     def pausing_lines(self) -> Collection[str]:
-        """Returns the lines that every message would join. The consumer stops fetching while they are long."""
+        """Returns the wait queues that every message would join. The consumer stops fetching while they are long."""
         return ()
 
 
 class _ClosedGate(Gate):
-    """Replaces the gates for messages that were expected not to run. If one must run after all, it passes the gates anew."""
+    """A gate that lets no handler run. It replaces the real gates for messages that are not expected to run. If one must run
+    after all, it has to pass the real gates first."""
 
     def find_deadline_s(self, config: ConsumerView, runs: Sequence[Delivery]) -> float | None:
         return None if runs else math.inf
@@ -102,7 +111,10 @@ class Passage:
     def select(
         self, pending: Sequence[Delivery], first_part: Callable[[Sequence[Delivery]], Sequence[Delivery]]
     ) -> Commands[Sequence[Delivery]]:
-        """Returns the messages of the next transaction. ``first_part`` returns those that could share one without gates."""
+        """Returns the messages of the next transaction, after the gates have marked those that must wait. ``first_part``
+        returns the leading messages that could share a transaction if there were no gates."""
+        # After each gate, make the later messages of a waiting key wait too. Otherwise they could pass the next gate, use up
+        # its capacity, and try to overtake.
         wait_behind(pending)
         for gate in self._gates:
             if runnable := list(filter(needs_run, pending)):
@@ -116,24 +128,27 @@ class Passage:
         return part
 
     def _separate_out_of_sequence(self, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
-        """Gives versions that are too early or too old a transaction of their own, in which they take no slot."""
+        """Shortens ``part`` so that messages whose version is too new or too old get a transaction of their own, in which they
+        use no slot of a limit."""
         runnable = [delivery for delivery in part if delivery.is_runnable]
         if not (misplaced := (yield from find_out_of_sequence(self._config, runnable))):
             return part
         if is_misplaced := runnable[0] in misplaced:
+            # These messages will only be parked or ignored, so the real gates are skipped. If the missing version arrives
+            # before their transaction, the closed gate keeps them from running without having passed.
             self._gates = [_ClosedGate()]
         return cut_before(part, [delivery for delivery in runnable if (delivery in misplaced) != is_misplaced])
 
     def confirm(self, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
-        """Returns the messages that go on after their start marker is written; perhaps none."""
+        """Returns the messages that the gates still let run after their start marker is written. The result may be empty."""
         for gate in self._gates:
             if any(map(needs_run, part)):
                 part = yield from gate.confirm(self._config, part, marker)
         return part
 
     def admit(self, runs: Sequence[Delivery]) -> float:
-        """Returns the time of ``BatchSizer.clock`` after which no further one of these handlers may be called. Raises
-        TooLate if not even the first may."""
+        """Returns the time, by ``BatchSizer.clock``, after which no further handler of ``runs`` may be called. Raises
+        GatePermissionExpired if not even the first may be called."""
         until_s = math.inf
         for gate in self._gates:
             if (deadline_s := gate.find_deadline_s(self._config, runs)) is None:
@@ -143,10 +158,10 @@ class Passage:
 
 
 def wait_behind(deliveries: Sequence[Delivery]) -> None:
-    """Lets the later messages of a key wait with an earlier one, so that they ask no gate."""
-    lines: dict[OrderingKey, str] = {}
+    """Marks each message as waiting if an earlier message of its key waits, so that it is not presented to any gate."""
+    wait_queues: dict[OrderingKey, str] = {}
     for delivery in deliveries:
         if delivery.waiting is not None:
-            lines.setdefault(delivery.queue, delivery.waiting.line)
-        elif lines and delivery.is_runnable and (line := lines.get(delivery.queue)) is not None:
-            delivery.waiting = Waiting(line)
+            wait_queues.setdefault(delivery.queue, delivery.waiting.line)
+        elif wait_queues and delivery.is_runnable and (wait_queue := wait_queues.get(delivery.queue)) is not None:
+            delivery.waiting = Waiting(wait_queue)

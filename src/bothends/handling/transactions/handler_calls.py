@@ -1,4 +1,4 @@
-"""Calls the handlers of a transaction, and raises the verdict on a run that went wrong."""
+"""Calls the handlers of a transaction, and turns a run that went wrong into the exception that ends the transaction."""
 
 from __future__ import annotations
 
@@ -46,14 +46,15 @@ COMMIT would cost more."""
 
 
 class HandlerCalls:
-    """Makes the calls of one work, and knows what has happened in its current transaction. It charges no message."""
+    """Calls the handlers of one work item, and tracks what has happened in its current transaction. It does not count failed
+    attempts; ``FailureAttribution`` does."""
 
     def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: DiscardedRuns) -> None:
         self._config = config
         self._marker = marker
         self._discarded_runs = discarded_runs
         self.open_call: OpenCall | None = None
-        """The call that runs now, unless the start marker names it. The heartbeat thread reads this."""
+        """The handler call that is running now, unless the start marker already names it. The heartbeat thread reads this."""
         self.slowest_run: tuple[float, Delivery] | None = None
         """The message whose run has left its transaction open for longest, with the seconds."""
         self.on_dead: OwedCall | None = None
@@ -61,7 +62,8 @@ class HandlerCalls:
         self.succeeded_count = 0
         """Number of messages that have run without an error in the open transaction."""
         self.late_failure: HandlerFailed | None = None
-        """A failed call that has ended the open transaction early. It is judged once the runs before it are committed."""
+        """A failed call that has ended the open transaction early without needing a rollback. It is handled after the runs
+        before it have been committed."""
         self.pipelined: list[Delivery] = []
         """The messages of the open transaction whose writes may not have been sent yet."""
         self.disconnected_while_cancelling = False
@@ -73,7 +75,7 @@ class HandlerCalls:
         """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
 
     def reset(self, part: Sequence[Delivery]) -> None:
-        """Forgets the last transaction, since one with these messages is about to begin."""
+        """Resets the state of the previous transaction, before a new one begins with these messages."""
         self.succeeded_count = 0
         self.late_failure = None
         self._has_several_messages = len(part) > 1
@@ -89,8 +91,9 @@ class HandlerCalls:
         record_success: Callable[[Sequence[Delivery], W], None],
         passage: Passage | None,
     ) -> Commands[list[Delivery]]:
-        """Calls the handlers of these messages. Returns those that are left for another transaction: time is up, they may no
-        longer begin, or the first of them is a ``late_failure``. Raises TooLate if the gates let none begin."""
+        """Calls the handlers of these messages. Returns the messages that are left for another transaction, because time is up,
+        no more handlers may begin, or the first of them is a ``late_failure``. Raises GatePermissionExpired if the gates let
+        none begin."""
         if self.on_dead is not None:
             yield from self._call_on_dead(self.on_dead, writes)
         batch_sizer = self._config.batch_sizer
@@ -101,21 +104,27 @@ class HandlerCalls:
         may_pipeline = self._config.pipeline and len(groups) > 1
         ran = 0
         for group in groups:
+            # The first call always runs, so that every transaction makes progress.
             if ran and batch_sizer.clock() > until_s:
                 break
             if may_pipeline and group[0].pipelined:
                 self.pipelined += group
+            # This handler is not pipelined and may read what the earlier ones wrote, so send their writes first.
             elif self.pipelined:
                 yield from self._send_pipeline()
             try:
                 called = yield from self.call(group)
             except (NotBegun, HandlerFailed) as ending:
+                # If earlier calls have succeeded and this one has not touched the transaction, stop here and commit them. In
+                # any other case, the transaction is rolled back.
                 if not ran or (isinstance(ending, HandlerFailed) and not ending.needs_no_rollback):
                     raise
                 if isinstance(ending, HandlerFailed):
                     self.late_failure = ending
                 del self.pipelined[-len(group) :]
                 break
+            # This list contains the unwritten events of all handlers of the transaction so far, so it replaces the previous
+            # one.
             writes.rows_added = called.rows_added
             record_success(group, writes)
             ran += 1
@@ -128,7 +137,8 @@ class HandlerCalls:
         deliveries: Sequence[Delivery],
         enter: Callable[[Delivery], Commands[None]] | None = None,
     ) -> Commands[HandlerResult]:
-        """Runs the handler. Raises the error that a failure means for the transaction."""
+        """Calls the handler with these messages, and records how long it took. If the run went wrong, raises the exception that
+        ends the transaction."""
         try:
             for delivery in deliveries:
                 delivery.begin()
@@ -144,12 +154,15 @@ class HandlerCalls:
         try:
             called: HandlerResult = yield HandlerCall(deliveries, enter, bool(self.pipelined))
         except NotBegun:
+            # The handler was never called, so undo what was noted for its run.
             self._discarded_runs.runs.pop()
             self.open_call = None
             for delivery in deliveries:
                 delivery.doubtful_runs -= 1
             raise
-        self.open_call = None  # not in a ``finally``: an abandoned thread must not touch what its successor has set
+        # This is not in a ``finally`` block, because an abandoned thread must not overwrite what the thread that took over has
+        # set.
+        self.open_call = None
         seconds = batch_sizer.clock() - began_s - called.waited_s
         if not head.handler.skips_run:
             batch_sizer.record_call(
@@ -159,6 +172,7 @@ class HandlerCalls:
             self.slowest_run = seconds, head
         self._handler_overran = self._handler_overran or seconds > self._config.timeout_of(head.handler)
         if not called.is_good():
+            # The handler says that it sent nothing, and it made no request with ``ask``, so this run had no effect.
             if len(deliveries) == 1 and called.error is not None and is_not_sent(called.error) and not head.asked:
                 head.doubtful_runs -= 1
             self._raise_verdict(called, deliveries)
@@ -166,8 +180,8 @@ class HandlerCalls:
         return called
 
     def execute_afterwards(self, steps: Commands[T]) -> Commands[T]:
-        """Runs the worker's own SQL after the handlers have run. Any message of the transaction may have caused an error
-        in it."""
+        """Executes the worker's own SQL after the handlers have run. An error there may have been caused by any message of the
+        transaction, and is raised as the verdict for that case."""
         try:
             return (yield from steps)
         except Released:
@@ -176,8 +190,10 @@ class HandlerCalls:
             raise verdict_at_end(error, self.find_silent_side()) from error
 
     def find_silent_side(self) -> Silence:
-        found = self._read_silence()
-        return Silence.PROCESS if found is Silence.NONE and self._handler_overran else found
+        """Returns which side, this process or the database, has been unresponsive during the current transaction. A handler
+        that returned after its timeout counts as a pause of this process."""
+        silence = self._read_silence()
+        return Silence.PROCESS if silence is Silence.NONE and self._handler_overran else silence
 
     def _group_into_handler_calls(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
         """Returns the handler calls for these messages, as groups."""
@@ -185,11 +201,12 @@ class HandlerCalls:
             return [(delivery,) for delivery in deliveries]
         if len(handlers := {delivery.batch for delivery in deliveries}) == 1 and None not in handlers:
             return [deliveries]
-        is_one_key = self._config.consumer.saga is not None  # any two of its records may be about the same instance
+        # Any two records of a saga may concern the same instance, so all of them must stay in order.
+        is_one_key = self._config.consumer.saga is not None
         return list(grouped((d, None if is_one_key else d.ordering_key, d.batch) for d in deliveries))
 
     def _call_on_dead(self, call: OwedCall, writes: PendingWrites) -> Commands[None]:
-        """Calls the function of the dead letter in ``writes``, if it may be called."""
+        """Calls the ``on_dead`` function for the dead letter in ``writes``, if it may be called."""
         if not (yield from execute_bookkeeping(call.claim(writes.stored))):
             return
         try:
@@ -197,7 +214,8 @@ class HandlerCalls:
         except Released as error:
             if not self._config.consumer.at_most_once:
                 raise
-            raise HandlerFailed(error, [call.stand_in]) from error  # the message would not come again
+            # With ``at_most_once`` the message is never delivered again, so it cannot be given back.
+            raise HandlerFailed(error, [call.stand_in]) from error
 
     def _send_pipeline(self) -> Commands[None]:
         """Sends the writes that pipelined handlers have left, and waits for their results."""
@@ -210,29 +228,34 @@ class HandlerCalls:
         self.pipelined = []
 
     def _raise_verdict(self, run: HandlerResult, deliveries: Sequence[Delivery]) -> None:
-        """Raises the verdict on a run that was not simply good, if there is one."""
+        """Raises the exception that ends the transaction after a run that was not entirely successful, unless the transaction
+        can continue."""
         if not run.usable:
-            for delivery in self.pipelined:  # only a run without a pipeline is sure to read why the connection is lost
+            # Only a run without a pipeline is certain to see why the connection was lost, so repeat these without one.
+            for delivery in self.pipelined:
                 delivery.must_run_unbatched = True
             self.disconnected_while_cancelling = is_cut_off(run, self.find_silent_side())
-        found = verdict(
+        ending = verdict(
             run,
             deliveries,
             together=self._has_several_messages,
             pipelined=bool(self.pipelined),
             silence=self.find_silent_side(),
         )
-        lost = found.__cause__ if isinstance(found, ExtraConnectionFailed) else None
+        lost = ending.__cause__ if isinstance(ending, ExtraConnectionFailed) else None
+        # A lost extra connection normally counts as an outage. If the same message keeps losing one, charge it, or it would be
+        # repeated forever.
         if lost is not None and not self._config.excuses.excuse_lost_connection(deliveries[0].name):
             raise HandlerFailed(lost, deliveries)
-        if isinstance(found, HandlerFailed):
-            found.needs_no_rollback = run.needs_no_rollback
-        if found is not None:
-            raise found
+        if isinstance(ending, HandlerFailed):
+            ending.needs_no_rollback = run.needs_no_rollback
+        if ending is not None:
+            raise ending
 
 
 def compute_deadline_s(config: ConsumerConfig) -> float:
-    """Returns when messages that begin now have taken too long, and the rest must be given back."""
+    """Returns the time, by ``BatchSizer.clock``, at which a batch that begins now has taken too long, so that its remaining
+    messages must be given back."""
     return config.batch_sizer.clock() + _OVERTIME_FACTOR * config.batch_sizer.transaction_s
 
 

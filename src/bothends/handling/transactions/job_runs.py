@@ -1,4 +1,4 @@
-"""Parks the next run of a job when its time has come. From there on the run is a message like any other (ADR 38)."""
+"""Parks the next run of a scheduled job when it is due. From then on the run is a message like any other (ADR 38)."""
 
 from __future__ import annotations
 
@@ -29,9 +29,11 @@ _log = logs.get("worker")
 
 
 def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = None, *, started_s: int | None = None) -> bool:
-    """Plans at most one run, and none while another one is open. A test's ``now_s`` replaces the database's clock.
+    """Parks the job's next run if it is due. Plans at most one run, and none while another one is unfinished. In tests,
+    ``now_s`` replaces the database's clock.
 
-    A changed schedule holds from ``started_s``, the start of this worker. Returns False while an earlier one is still recorded.
+    A changed schedule applies from ``started_s``, the start of this worker. Returns False as long as an earlier schedule is
+    still recorded.
     """
     declared = config.consumer.schedule
     inbox = config.store.inbox
@@ -76,8 +78,9 @@ def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = Non
 
 
 def schedule_in_force(texts: SqlTexts, consumer: int, declared: Schedule, job: JobState, since_s: int) -> Steps[Schedule]:
-    """Returns ``declared`` itself unless the job had another schedule, which then holds up to ``since_s``. If none is recorded,
-    only a last run at a time that ``declared`` does not have shows a change."""
+    """Returns the schedule that applies to a job: ``declared``, unless the job had another schedule before, which then applies
+    up to ``since_s``. If no schedule is recorded, the only sign of a change is a last run at a time that ``declared`` does not
+    include."""
     if job.schedule is not None:
         return declared if job.schedule == declared.key else declared.replacing(job.schedule, since_s)
     if not job.planned_s or declared.after(job.planned_s - 1) == job.planned_s:

@@ -1,4 +1,5 @@
-"""Makes the digest that is stored with a delivery's results, errors and reply."""
+"""Computes the key digest that is stored with a message's results, errors and reply, so that ``bothends erase`` can find
+them."""
 
 from __future__ import annotations
 
@@ -10,8 +11,8 @@ __all__ = ["digest_keys"]
 
 
 def digest_keys(delivery: Delivery) -> bytes:
-    """Joins the digests of all keys and topics under which ``bothends erase`` finds the record itself. A consumer's format may
-    give it another key, and the copy of a dead letter also counts for the topic from which it came."""
+    """Returns the concatenated digests of all keys and topics under which ``bothends erase`` would find the record itself. A
+    consumer's format may give the message another key, and the copy of a dead letter also counts for its original topic."""
     record = delivery.record
     headers = dict(record.headers)
     keys = [headers.get(dead_letter_topic.KEY) if record.key is None else record.key]

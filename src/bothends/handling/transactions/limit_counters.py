@@ -1,4 +1,5 @@
-"""Reads and changes the counters of one consumer's limits: takes slots, and notes that the consumer waits for one."""
+"""Reads and updates the counters of one consumer's rate and concurrency limits: takes slots, and records that the consumer is
+waiting for one."""
 
 from __future__ import annotations
 
@@ -25,16 +26,18 @@ __all__ = ["POLL_S", "LimitCounters", "Taken"]
 
 POLL_S = 0.05
 _WAKE_AHEAD_S, _GRACE_S = 0.04, 0.08
-"""Seconds before its slot at which a key is woken, and for which its thread then waits at most."""
+"""How many seconds before its slot a key is woken, and the maximum seconds that its thread then waits for the slot."""
 _OVERRIDES_S = 1.0
 _SWEEP_S, _SWEEP_SLOTS = 60.0, 5_000
 """Old counters are removed after so many seconds or slots."""
 _RECONNECT_LEASES = 0.5
-"""The time of two heartbeats. For so long a worker without a connection still has its slots, since its runs may go on."""
+"""The time of two heartbeats, in leases. A worker without a connection keeps its slots for this long, because its runs may
+continue."""
 
 
 class Taken(NamedTuple):
-    """An allotment for ``asking``, and the database's time less that of ``BatchSizer.clock``."""
+    """The slots of limits that were allotted to the messages in ``asking``. ``offset_s`` is the database's time minus that of
+    ``BatchSizer.clock``."""
 
     asking: Sequence[Delivery]
     allotment: Allotment
@@ -47,12 +50,15 @@ class Taken(NamedTuple):
 
 
 class LimitCounters:
-    """Unless it ``may_pause``, no slot is taken ahead and consumers take no turns, since time may stand still.
-    Threads share its fields without a lock, since a lost update only costs time."""
+    """Takes slots from the database counters of a consumer's rate and concurrency limits.
+
+    Without ``may_pause`` no slot is taken in advance and consumers do not take turns, because the clock may stand still.
+    Threads share the attributes without a lock, because a lost update only costs time.
+    """
 
     def __init__(self, consumer: Consumer, *, may_pause: bool) -> None:
         self._may_pause = may_pause
-        self._declared = {name: Bounds(one.rate, one.running) for name, one in declared_limits(consumer).items()}
+        self._declared = {name: Bounds(limit.rate, limit.running) for name, limit in declared_limits(consumer).items()}
         self.pacing = pacing_limits(consumer) if may_pause else set()
         self._bounds = self._declared
         self._rates: Mapping[str, Rate] = {}
@@ -62,7 +68,7 @@ class LimitCounters:
         """For each start marker with slots whose worker had no connection at the last count, when that was first seen."""
 
     def refresh(self, config: ConsumerView) -> Steps[None]:
-        """Reads the operators' numbers and removes old counters, if that is due."""
+        """Reads the limits that operators have overridden, and removes old counters, if that is due."""
         yield from self._read_bounds(config)
         now_s = config.batch_sizer.clock()
         if now_s >= self._sweep_at or self._unswept >= _SWEEP_SLOTS:
@@ -77,7 +83,7 @@ class LimitCounters:
         return min((rate.late_s for use in uses if (rate := self._rates.get(use.limit)) is not None), default=math.inf)
 
     def look(self, config: ConsumerView, part: Sequence[Delivery], pace_s: float) -> Steps[Taken]:
-        """Returns what ``take`` would give now, and takes nothing."""
+        """Returns the slots that ``take`` would allot now, without taking them."""
         asking = [delivery for delivery in part if delivery.is_runnable]
         uses = {use for delivery in asking for use in find_uses(config.consumer, delivery)}
         slots = yield from read_slots(config.store.admin, {use.counter for use in uses})
@@ -88,7 +94,9 @@ class LimitCounters:
         return Taken(asking, allotment, offset_s)
 
     def take(self, config: ConsumerView, part: Sequence[Delivery], pace_s: float, marker: int | None = None) -> Commands[Taken]:
-        """With a start marker nothing is refused, since that must be decided before it: the allotment ends there."""
+        """Takes slots for the runnable messages in ``part``, in a transaction of its own. If a start ``marker`` is given, no
+        message is refused, because that must be decided before the marker is written. The allotment then ends before the first
+        message that would be refused."""
         inbox = config.store.inbox
         asking = [delivery for delivery in part if delivery.is_runnable]
         uses = {use for delivery in asking for use in find_uses(config.consumer, delivery)}
@@ -118,11 +126,12 @@ class LimitCounters:
         return Taken(asking, allotment, offset_s)
 
     def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
-        """The line of a limit that this release does not declare has room for all."""
-        rooms = dict.fromkeys(lines, LineRoom(WOKEN_MAX, POLL_S))
+        """Returns how many keys may be woken in each of these wait queues. The queue of a limit that this release does not
+        declare is not limited."""
+        capacities = dict.fromkeys(lines, LineRoom(WOKEN_MAX, POLL_S))
         uses = {line: use for line in lines if (use := Use.of_line(line)).limit in self._declared}
         if not uses:
-            return rooms
+            return capacities
         yield from self._read_bounds(config)
         slots = yield from read_slots(config.store.admin, {use.counter for use in uses.values()})
         counters = yield from self._read_counters(config, uses.values(), slots)
@@ -131,12 +140,16 @@ class LimitCounters:
             counter = counters[use.counter]
             ready_s = counter.find_ready_time(slots.now_s)
             again_s = ready_s - until_s if until_s < ready_s < math.inf else POLL_S
-            rooms[line] = LineRoom(int(min(counter.count_room(slots.now_s, until_s), WOKEN_MAX)), again_s)
-        yield from self._note_refused_lines(config, {line: use for line, use in uses.items() if not rooms[line].keys}, slots)
-        return rooms
+            capacities[line] = LineRoom(int(min(counter.count_room(slots.now_s, until_s), WOKEN_MAX)), again_s)
+        yield from self._note_refused_lines(
+            config, {line: use for line, use in uses.items() if not capacities[line].keys}, slots
+        )
+        return capacities
 
     def _note_refused_lines(self, config: ConsumerView, uses: Mapping[str, Use], slots: Slots) -> Steps[None]:
-        """A line whose first key is woken already waits for a thread, and a slot that others left for it would be lost."""
+        """Records that this consumer is waiting for the counters of these wait queues, so that other consumers leave it a slot.
+        Skips a queue whose first key is already woken: that key is waiting for a thread, and a slot that was left for it would
+        be lost."""
         inbox = config.store.inbox
         if refusals := self._encode_refusals(config, [use.counter for use in uses.values()], slots):
             firsts = yield from inbox.first_turns(config.number, [line for line in uses if uses[line].counter in refusals])
@@ -144,7 +157,8 @@ class LimitCounters:
             yield from inbox.replace_turns({name: refusals[name] for name in asleep})
 
     def _encode_refusals(self, config: ConsumerView, counters: Collection[str], slots: Slots) -> dict[str, tuple[str, str]]:
-        """Returns the old and the new turns of those counters at which a refusal must be stored."""
+        """Returns the stored and the new encoding of the consumers' turns, for each counter at which it must be recorded that
+        this consumer was refused."""
         return {
             name: (slots.turns[name].text, text)
             for name in counters
@@ -157,7 +171,7 @@ class LimitCounters:
         is_woken = self._may_pause and any(delivery.stored is not None for delivery in asking[:1])
         demands = [Demand(delivery.queue, find_uses(config.consumer, delivery)) for delivery in asking]
         if any(counter.is_contested for counter in counters.values()):
-            pace_s = _GRACE_S  # as far ahead as a line can take slots
+            pace_s = _GRACE_S  # take slots only as far ahead as keys in a wait queue can
         return allot(demands, counters, now_s, pace_s=pace_s, grace_s=_GRACE_S if is_woken else 0.0)
 
     def _read_counters(self, config: ConsumerView, uses: Collection[Use], slots: Slots) -> Steps[dict[str, Counter]]:

@@ -1,8 +1,8 @@
-"""Lets messages run as their limits allow.
+"""Lets messages run as their rate and concurrency limits allow.
 
-A limit that applies alike to all messages of a consumer *paces* it: a thread waits for its slot, so the consumer fetches more
-slowly. Over any other limit a message is parked at once, so that others pass it. So is one that would wait in a thread for
-too long.
+A limit that applies equally to all messages of a consumer *paces* that consumer: a thread waits for its slot, so the consumer
+fetches more slowly. A message that is over any other limit is parked at once, so that other messages can pass it. So is a
+message that would keep a thread waiting for too long.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from bothends.stores.steps import Steps
 __all__ = ["LimitGate", "limit_gates"]
 
 _PATIENCE_S = 5.0
-"""Seconds for which a thread waits for a limit that paces."""
+"""The maximum seconds that a thread waits for a slot of a limit that paces the whole consumer."""
 _MARKED_S = 0.2
 """Longest pause while a start marker is open."""
 _PAUSE_MIN_S, _PAUSE_MAX_S = 0.001, 0.1
@@ -35,13 +35,16 @@ _REMEMBERED_MAX = 10_000
 
 
 def limit_gates(consumer: Consumer, is_stopping: Callable[[], bool] | None = None) -> list[Gate]:
-    """Returns the gate of a consumer's limits, or none."""
+    """Returns a list with the gate for a consumer's limits, or an empty list if it declares none."""
     return [LimitGate(consumer, is_stopping)] if declared_limits(consumer) else []
 
 
 class LimitGate(Gate):
-    """Without ``is_stopping``, as in the test kit, it never pauses and reads no clock of its own: all that must wait is parked.
-    Threads share its fields without a lock, since a lost update only costs time."""
+    """The gate that enforces a consumer's rate and concurrency limits.
+
+    Without ``is_stopping``, as in the test kit, it never pauses and reads no clock of its own, and every message that must wait
+    is parked. Threads share the attributes without a lock, because a lost update only costs time.
+    """
 
     prefix = LINE_PREFIX
 
@@ -51,11 +54,13 @@ class LimitGate(Gate):
         self._may_pause = is_stopping is not None
         self._counters = LimitCounters(consumer, may_pause=self._may_pause)
         self._lateness = Lateness()
-        self._long_lines: set[str] = set()
-        """Lines that were not empty when they were last seen."""
+        self._occupied_wait_queues: set[str] = set()
+        """The wait queues that were not empty when they were last seen."""
 
     def expects_wait(self, delivery: Delivery) -> bool:
-        return bool(self._long_lines) and any(use.line in self._long_lines for use in find_uses(self._consumer, delivery))
+        return bool(self._occupied_wait_queues) and any(
+            use.line in self._occupied_wait_queues for use in find_uses(self._consumer, delivery)
+        )
 
     def pausing_lines(self) -> Collection[str]:
         return [Use(name).line for name in self._counters.pacing]
@@ -63,14 +68,15 @@ class LimitGate(Gate):
     # Before the start marker
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        """Sets aside what would overtake keys in a line, and what will only be parked behind its own key."""
+        """Marks the messages as waiting that would overtake keys in a wait queue, and those that will be parked behind their
+        own key anyway."""
         inbox = config.store.inbox
         limited = [delivery for delivery in deliveries if find_uses(self._consumer, delivery)]
         if not limited:
             return
         lines = {use.line for delivery in limited for use in find_uses(self._consumer, delivery)}
         turns = yield from inbox.first_turns(config.number, lines)
-        self._long_lines -= lines - turns.keys()
+        self._occupied_wait_queues -= lines - turns.keys()
         for delivery in limited if turns else ():
             position = None if delivery.stored is None else delivery.stored.position
             own_turn = turn_of(self._consumer.bands, delivery.queue.topic, position)
@@ -80,8 +86,10 @@ class LimitGate(Gate):
                 if ahead is not None and ahead < own_turn:
                     self._send_to_line(delivery, use)
                     break
-        new = [one for one in limited if one.waiting is None and one.stored is None and one.queue.keyed]
-        blocked = (yield from inbox.blocked(config.number, sorted({one.queue for one in new}))) if new else {}
+        new = [
+            delivery for delivery in limited if delivery.waiting is None and delivery.stored is None and delivery.queue.keyed
+        ]
+        blocked = (yield from inbox.blocked(config.number, sorted({delivery.queue for delivery in new}))) if new else {}
         for delivery in new:
             if delivery.queue in blocked:
                 self._send_to_line(delivery, find_uses(self._consumer, delivery)[0])
@@ -95,7 +103,8 @@ class LimitGate(Gate):
         part = yield from separate_known_outcomes(config, part)
         if not (uses := self._collect_uses(part)):
             return part
-        # Another key may still become the probe of an open circuit, and a slot that was taken would then be lost.
+        # If a circuit is open, another key may still become its probe. A slot that was taken now would then be lost, so it is
+        # taken only in ``confirm``.
         may_be_probe = any(circuit.is_open for circuit in (part[0].circuits or {}).values())
         needs_marker = may_be_probe or self._counters.has_running(uses)
         taken = yield from self._wait_for_allotment(config, part, needs_marker=needs_marker)
@@ -108,7 +117,8 @@ class LimitGate(Gate):
         return cut_before(part, taken.asking[taken.allotment.decided :])
 
     def _wait_for_allotment(self, config: ConsumerView, part: Sequence[Delivery], *, needs_marker: bool) -> Commands[Taken]:
-        """Asks until the first message may run or is refused. Slots that need a start marker are not taken yet."""
+        """Asks for slots, with pauses, until the first message may run or is refused. With ``needs_marker`` the slots are only
+        looked up, and taken after the start marker is written."""
         clock = config.batch_sizer.clock
         until_s = clock() + _PATIENCE_S
         ask, ahead_s = (self._counters.look, _MARKED_S) if needs_marker else (self._counters.take, AHEAD_MAX_S)
@@ -132,7 +142,8 @@ class LimitGate(Gate):
     # After the start marker
 
     def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
-        """Takes the slots that ``reserve`` has left: those of a probe, and of ``running`` together with those of rates."""
+        """Takes the slots that ``reserve`` has postponed until the start marker was written: those of a circuit's probe, and
+        those of messages with a ``running`` limit, together with the slots of their rates."""
         if not any(delivery.is_runnable and delivery.uses and delivery.slot_s is None for delivery in part):
             return part
         taken = yield from self._counters.take(config, part, _MARKED_S, marker)
@@ -151,22 +162,22 @@ class LimitGate(Gate):
             return None
         return first.slot_s + self._lateness.usual_delay_s + late_s
 
-    # Lines
+    # Wait queues
 
     def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
         return self._counters.find_room(config, lines)
 
     def _send_to_line(self, delivery: Delivery, use: Use) -> None:
         delivery.waiting = Waiting(use.line)
-        if len(self._long_lines) >= _REMEMBERED_MAX:
-            self._long_lines.clear()
-        self._long_lines.add(use.line)
+        if len(self._occupied_wait_queues) >= _REMEMBERED_MAX:
+            self._occupied_wait_queues.clear()
+        self._occupied_wait_queues.add(use.line)
 
     def _collect_uses(self, part: Sequence[Delivery]) -> set[Use]:
         return {use for delivery in part if delivery.is_runnable for use in find_uses(self._consumer, delivery)}
 
     def _pause_until(self, config: ConsumerView, until_s: float) -> Commands[None]:
-        """Raises NotBegun as soon as the worker stops or loses the messages."""
+        """Pauses until ``until_s``. Raises NotBegun as soon as the worker stops or loses the messages."""
         while self._is_stopping is not None and (left_s := until_s - config.batch_sizer.clock()) > 0:
             if self._is_stopping() or not (yield Control.FENCE):
                 raise NotBegun

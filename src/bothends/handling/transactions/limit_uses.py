@@ -22,11 +22,11 @@ _log = logs.get("worker")
 
 
 def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
-    """Returns the limits of a message, those with a value first. One whose value cannot be read is broken, and has none.
-    The values are read once, since a handler may change its event."""
+    """Returns the limits that apply to a message, those with a ``by`` value first. If a value cannot be read, the message is
+    marked as undecodable and has no limits. The values are read only once, because a handler may modify its event."""
     if delivery.uses is None:
         assert delivery.handler is not None
-        limits = {one.name: one for one in (*consumer.limits, *delivery.handler.limits)}.values()
+        limits = {limit.name: limit for limit in (*consumer.limits, *delivery.handler.limits)}.values()
         try:
             delivery.uses = sorted(
                 (_use_of(limit.name, limit.by, delivery, delivery.event) for limit in limits), key=lambda use: not use.digest
@@ -39,18 +39,20 @@ def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
 
 
 def find_circuit_use(consumer: Consumer, delivery: Delivery) -> Use | None:
-    """Returns the value that selects the message's circuit: that of ``Retry(by=...)``, or else that of its first limit with
-    a ``by``, the handler's before the consumer's. Without a value it uses the circuit of its handler."""
+    """Returns the value that selects the message's circuit: that of ``Retry(by=...)``, or else that of its first limit with a
+    ``by``, the handler's before the consumer's. Returns None if there is no value, in which case the message uses its handler's
+    circuit."""
     handler = delivery.handler
     assert handler is not None
     assert delivery.message is not None
     declared = ((handler.retry or consumer.retry).by, *(limit.by for limit in (*handler.limits, *consumer.limits)))
-    if (by := next((one for one in declared if one is not None), None)) is None:
+    if (by := next((candidate for candidate in declared if candidate is not None), None)) is None:
         return None
     try:
         event = event_of(delivery.message, handler.event) if delivery.begun else delivery.event  # a run may have changed it
         use = _use_of("Retry", by, delivery, event)
-    except Undecodable as error:  # a circuit only saves calls, so this must not kill the message
+    # A circuit only saves calls, so this error must not make the message a dead letter.
+    except Undecodable as error:
         _log.warning(
             "circuit_value_unreadable",
             consumer=consumer.name,
@@ -77,11 +79,14 @@ def _use_of(limit: str, by: By | None, delivery: Delivery, event: object) -> Use
 
 
 def separate_known_outcomes(config: ConsumerView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
-    """Lets duplicates, and messages behind one that has just failed, take no slot. They get a transaction of their own, in
-    which they count as waiting: if one must run after all, it is parked and asks again."""
-    new = [one for one in part if one.is_runnable and one.stored is None]
+    """Shortens ``part`` so that duplicates, and messages behind one that has just failed, use no slot of a limit. They get a
+    transaction of their own, in which they are marked as waiting. If one must run after all, it is parked and passes the gates
+    again."""
+    new = [delivery for delivery in part if delivery.is_runnable and delivery.stored is None]
     has_inbox = config.consumer.inbox
-    names = set((yield from config.store.inbox.known(config.number, [one.name for one in new])) if new and has_inbox else ())
+    names = set(
+        (yield from config.store.inbox.known(config.number, [delivery.name for delivery in new])) if new and has_inbox else ()
+    )
     failed = set()
     idle = []
     for delivery in part:
@@ -93,7 +98,7 @@ def separate_known_outcomes(config: ConsumerView, part: Sequence[Delivery]) -> S
             names.add(delivery.name)
     if not idle or idle[0] is not new[0]:
         return cut_before(part, idle)
-    part = cut_before(part, [one for one in new if one not in idle])
+    part = cut_before(part, [delivery for delivery in new if delivery not in idle])
     for delivery in part:
         if delivery.is_runnable:
             delivery.waiting = Waiting(find_uses(config.consumer, delivery)[0].line)

@@ -1,5 +1,5 @@
-"""Wakes the first keys of a consumer's lines, where their gates have room. That is only a hint: the gates decide again when
-a key runs."""
+"""Wakes the first keys of a consumer's wait queues, as far as their gates have capacity. That is only a hint: the gates decide
+again when a key runs."""
 
 from __future__ import annotations
 
@@ -13,32 +13,35 @@ from bothends.stores.steps import Steps
 __all__ = ["LINES_MAX", "WOKEN_MAX", "LineWaker", "Woken"]
 
 LINES_MAX = 200
-"""Lines that one call looks at. The next call goes on behind them."""
+"""The number of wait queues that one call examines. The next call continues after them."""
 _AGAIN_S = 0.05
 _WITHOUT_GATE = LineRoom(WOKEN_MAX, _AGAIN_S)
 
 
 class Woken(NamedTuple):
+    """The result of waking keys in wait queues: how many were woken, and when to check again."""
+
     keys: int
     again_s: float | None
-    """Seconds until more keys may have to be woken. None if no line waits for that."""
+    """Seconds until more keys may have to be woken. None if no wait queue needs another check."""
 
 
 class LineWaker:
-    """Its work does not grow with the length of a line. One thread at a time may use it."""
+    """Makes the first keys of a consumer's wait queues due when their gate has capacity. The cost does not grow with the length
+    of a queue. Only one thread at a time may use it."""
 
     def __init__(self, config: ConsumerConfig) -> None:
         self._config = config
         self._after = ""
 
     def wake_next_lines(self) -> Steps[Woken]:
-        """Alone. Looks at up to ``LINES_MAX`` lines."""
+        """Wakes keys in the next ``LINES_MAX`` wait queues at most. Runs outside a transaction."""
         is_first_page = not self._after
         woken = yield from self._wake_page()
         return woken if is_first_page and not self._after else Woken(woken.keys, _AGAIN_S)
 
     def wake_all_lines(self) -> Steps[Woken]:
-        """Alone."""
+        """Wakes keys in all wait queues of the consumer. Runs outside a transaction."""
         pages = [(yield from self._wake_page())]
         while self._after:
             pages.append((yield from self._wake_page()))
@@ -50,14 +53,14 @@ class LineWaker:
         inbox = config.store.inbox
         lines = yield from inbox.list_lines(config.number, after=self._after, most=LINES_MAX)
         self._after = lines[-1] if len(lines) == LINES_MAX else ""
-        rooms: dict[str, LineRoom] = {}
+        capacities: dict[str, LineRoom] = {}
         for gate in config.gates:
-            if own := [line for line in lines if line.startswith(gate.prefix)]:
-                rooms |= yield from gate.find_room(config, own)
+            if gate_lines := [line for line in lines if line.startswith(gate.prefix)]:
+                capacities |= yield from gate.find_room(config, gate_lines)
                 lines = [line for line in lines if not line.startswith(gate.prefix)]
-        rooms |= dict.fromkeys(lines, _WITHOUT_GATE)
-        counts = {line: min(room.keys, WOKEN_MAX) for line, room in rooms.items() if room.keys > 0}
+        capacities |= dict.fromkeys(lines, _WITHOUT_GATE)
+        counts = {line: min(capacity.keys, WOKEN_MAX) for line, capacity in capacities.items() if capacity.keys > 0}
         woken = (yield from inbox.wake_lines(config.number, counts)) if counts else []
-        if newest := {line: room.newest for line, room in rooms.items() if room.newest > 0}:
+        if newest := {line: capacity.newest for line, capacity in capacities.items() if capacity.newest > 0}:
             woken += yield from inbox.wake_lines(config.number, newest, from_end=True)
-        return Woken(len(woken), min((room.again_s for room in rooms.values()), default=None))
+        return Woken(len(woken), min((capacity.again_s for capacity in capacities.values()), default=None))

@@ -1,8 +1,8 @@
-"""Says which call of a handler runs under a start marker, for ``bothends running``.
+"""Describes which handler call is running under a start marker, for ``bothends running``.
 
-The marker of one message says so from the start, in the statement that is sent anyway. Effects, tasks and all handlers that are
-known to be slow have such markers. For the marker of several messages, the heartbeat thread notes the call once it has run
-for long.
+The marker of a single message names the call from the start, in the statement that is sent anyway. Handlers with effects,
+Django tasks and all handlers that are known to be slow have such markers. For a marker with several messages, the heartbeat
+thread stores the call once it has been running for a long time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ __all__ = ["OpenCall", "call_of"]
 
 
 class OpenCall(NamedTuple):
-    """A call that runs under a start marker with several messages. The times are those of ``BatchSizer.clock``."""
+    """A handler call that is running under a start marker with several messages. ``run`` is the marker's id. The times are
+    those of ``BatchSizer.clock``."""
 
     run: int
     deliveries: Sequence[Delivery]

@@ -1,7 +1,7 @@
-"""Decides whether an old copy may run: one of a resend, of a restored backup, or of a recovery (ADR 56).
+"""Decides whether an old copy of an event may run: a copy from a resend, a restored backup or a recovery (ADR 56).
 
-It runs only if the consumer answers for its event and the inbox lacks it, and if no later event of its key has come. Otherwise
-it is a dead letter, about which a person decides.
+It runs only if the event is within the consumer's coverage and missing from its inbox, and if no later event of its key has
+arrived. Otherwise it becomes a dead letter, and a person decides.
 """
 
 from __future__ import annotations
@@ -51,16 +51,16 @@ def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> No
 
 
 def mark_former_types(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
-    """Lets the ids be noted of events that were published before their handler left. The consumer answers for that time, and
-    they would count as missing."""
+    """Marks the events that were published before their handler was removed, so that their ids are recorded although they do
+    not run. The consumer's coverage includes that time, so they would otherwise count as missing."""
     for delivery in deliveries:
         if delivery.resent is None and delivery.message is not None and delivery.message.type in config.former_types:
             delivery.dropped = delivery.record.timestamp_ms / 1000 <= config.former_types[delivery.message.type] + _SKEW_S
 
 
 def mark_skipped_copies(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
-    """Marks the copies that never run: probes, and those that are for other consumers. A copy that was sent for this consumer
-    is not passed over because its handler has left: the event may be missing."""
+    """Marks the copies that never run as ignored: probes, and copies that are meant for other consumers. A copy that was sent
+    for this consumer, but whose handler was removed, becomes a dead letter instead, because the event may be missing."""
     for delivery in deliveries:
         if (resent := delivery.resent) is None:
             continue
@@ -79,7 +79,8 @@ def _is_for_this_consumer(config: ConsumerConfig, resent: Resent) -> bool:
 
 
 def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[None]:
-    """Answers the probes among these messages. ``fresh`` are those whose inbox rows this transaction has just written."""
+    """Stores, for each probe of a resend among these messages, which later events of its key this consumer has received.
+    ``fresh`` are the messages whose inbox rows this transaction has just written."""
     for delivery in part:
         resent = delivery.resent
         key = delivery.record.key
@@ -104,8 +105,9 @@ def find_reason_to_refuse(
     fresh: Collection[Name],
     record: Answered | None = None,
 ) -> Steps[tuple[str, str] | None]:
-    """Returns reason and error of the dead letter that a resent event must become, or None if it may run. The inbox must not
-    have had it. ``part`` are the messages of its transaction, and ``record`` is what that has read already."""
+    """Returns the reason and error text of the dead letter that a resent event must become, or None if it may run. The event
+    must not have been in the inbox before. ``part`` are the messages of its transaction, and ``record`` is the consumer's
+    coverage, if that has been read already."""
     consumer = config.consumer
     resent = delivery.resent
     if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
@@ -145,12 +147,12 @@ def _explain_why_maybe_handled(
     first = resent.first - ahead_s
     sent = resent.sent - ahead_s
     if resent.resend == RESTORE and sent <= max(record.purged_until, record.first_start):
-        # It was not published to this inbox: a reset or a new consumer reads it.
+        # The event was not published to this inbox. It is being read after a reset, or by a new consumer.
         return None if first > record.skipped_until(topic) else _NOT_ITS_TIME
     if record.purged_until and not first > record.purged_until:
         return "the inbox has been purged of its time"
-    # What waited in a backup may as well have waited through an upgrade, and what a recovery finds in a queue may be its
-    # backlog. It is enough that nobody else has had it.
+    # An event that waited in a backup may just as well have waited through an upgrade, and what a recovery finds in a queue may
+    # simply be its backlog. In these cases it is enough that no other consumer has handled the event.
     is_in_doubt = resent.resend == RECOVERY and (config.on_queues or cannot_verify(config.consumer))
     only_by_others = resent.resend == RESTORE or is_in_doubt
     if not first > (record.given_until if only_by_others else record.since)(topic, type_):
@@ -161,10 +163,12 @@ def _explain_why_maybe_handled(
 
 
 def _explain_why_inbox_cannot_tell(consumer: Consumer, delivery: Delivery, resent: Resent) -> str | None:
-    """Returns why the inbox would not know this copy even if it had the event, or None."""
+    """Returns why the inbox would not recognise this copy even if the event had been handled, or None."""
     if not resent.resend:
         return "its header cannot be read"
-    if not consumer.inbox:  # it takes repeats by choice, and that is all that an upgrade's waiting events can be
+    # A consumer without an inbox has chosen to accept repeats, and an event that waited through an upgrade can be no worse than
+    # a repeat.
+    if not consumer.inbox:
         return None if resent.resend == RESTORE else "this consumer has inbox=False"
     if resent.resend in _CAUSES:  # the record is unchanged, so it gets the same id
         return None
@@ -185,5 +189,9 @@ def _find_later_events_received(
     if not delivery.resent.later:
         return set()
     known = yield from config.store.inbox.known(config.number, [(delivery.name[0], id) for id in delivery.resent.later])
-    before = {one.name for one in part[: part.index(delivery)] if one.decoded is not DecodeResult.IGNORE} if known else set()
+    before = (
+        {earlier.name for earlier in part[: part.index(delivery)] if earlier.decoded is not DecodeResult.IGNORE}
+        if known
+        else set()
+    )
     return {name[1] for name in known if name not in fresh or name in before}

@@ -1,10 +1,10 @@
 """Takes a message from its last failed run to its dead letter, if its consumer has an ``on_dead`` function (ADR 75).
 
-    start marker ─▶ save the cause ─▶ BEGIN ─▶ inbox row ─▶ may it be called? ─▶ function ─▶ dead letter, emit ─▶ COMMIT
+The message gets a transaction of its own. If the function fails, that transaction is rolled back, and the next one stores the
+dead letter without a call. The cause of the failure is saved first, because the function may kill the process. The next worker
+then continues from there, and does not run the handler again.
 
-The message has that transaction for itself. If the function fails, it is rolled back, and the next one stores the dead letter
-without a call. The cause is saved first because the function may kill the process: the next worker then goes on from there,
-and does not run the handler again.
+    start marker ─▶ save the cause ─▶ BEGIN ─▶ inbox row ─▶ may it be called? ─▶ function ─▶ dead letter, emit ─▶ COMMIT
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ if TYPE_CHECKING:
 __all__ = ["CRASHES_MAX", "note_unanswered_commit", "plan_on_dead", "resume_on_dead"]
 
 CRASHES_MAX = 5
-"""Deaths of the process after which a function is given up, if the consumer has ``Retry(crashes=None)``."""
+"""The number of process crashes after which an ``on_dead`` function is given up, if the consumer has
+``Retry(crashes=None)``."""
 _STILL_RUNS = "its last run has not ended, and may still succeed"
 _ENDED = "the handler has ended its transaction, so some of its writes may be committed"
 _UNANSWERED = "a COMMIT of its handler got no answer"
@@ -48,17 +49,19 @@ _BARRED = "an earlier dead letter of the message has left open whether it was ha
 
 
 class _SavedCause(msgspec.Struct):
-    """What outlasts a crash in the function."""
+    """The failure that makes a message a dead letter, saved before its ``on_dead`` function runs, so that it survives a crash
+    in that function."""
 
     failure: Failure
     stage: str
-    """Tells this death of the message from earlier and later ones."""
+    """Distinguishes this failure from earlier and later times that the same message became a dead letter."""
     crashes: int
-    """The suspect's crashes before the first call."""
+    """The number of crashes that were charged to the message before the first call of the function."""
 
 
 class OnDeadCall:
-    """The call that a dead letter is owed. Only the thread that has the message uses it."""
+    """The pending call of an ``on_dead`` function for a message that is about to become a dead letter. Only the thread that
+    handles the message uses it."""
 
     def __init__(self, config: ConsumerConfig, delivery: Delivery, function: Handler, doubt: str | None) -> None:
         assert delivery.failure is not None
@@ -66,16 +69,17 @@ class OnDeadCall:
         self._delivery = delivery
         self._failure = delivery.failure
         self._doubt = doubt
-        """Why the handler's transaction may have been committed."""
+        """Why the handler's transaction may have been committed after all, or None."""
         self._is_saved = False
         self._failed: OnDeadReport | None = None
         self.report: OnDeadReport | None = None
-        """What the latest transaction has stored with the dead letter. None if the message was no dead letter in it."""
+        """The report on the call that the latest transaction has stored with the dead letter. None if the message did not
+        become a dead letter in that transaction."""
         self.error: BaseException | None = None
         """What the function has raised. Saved only for Sentry, since it refers to the function's frames."""
         self._function = function
         self.stand_in = _build_stand_in(delivery, function, self._failure.attempts)
-        """The message as a runner gets it, with the function as its handler."""
+        """A copy of the message that is passed to the runner, with the ``on_dead`` function as its handler."""
         self.stand_in.on_dead = self
 
     @property
@@ -91,7 +95,8 @@ class OnDeadCall:
         return replace(self._function, function=lambda event, ctx: function(*(event, ctx, failure)[:count]))
 
     def save_cause(self, crashes: int) -> Steps[None]:
-        """Alone. Stores the cause, once. ``crashes`` are those that its start markers count so far."""
+        """Stores the cause of the failure, once, so that it survives a crash in the function. ``crashes`` is the number that
+        the message's start markers count so far. Runs outside a transaction."""
         if self.is_due and not self._is_saved:
             cause = _SavedCause(self._failure, _describe_stage(self._delivery), crashes)
             config = self._config
@@ -100,21 +105,22 @@ class OnDeadCall:
             self._is_saved = True
 
     def resume(self, crashes: int) -> None:
-        """Goes on after ``crashes`` deaths of a process that ran the function alone."""
+        """Resumes the call after ``crashes`` process crashes during which the function ran alone. Gives the function up if
+        those are too many."""
         self._is_saved = True
         if crashes >= (self._config.retry.crashes or CRASHES_MAX):
             self._failed = {"state": "failed", "error": f"the process died {crashes} times while it ran this function alone"}
 
     def fail(self, error: BaseException) -> None:
-        """Gives the function up. Its transaction is rolled back."""
+        """Records that the ``on_dead`` function has failed, so that it is not called again. Its transaction is rolled back."""
         hide = self._delivery.hide
         self._failed = {"state": "failed", "error": describe_error(error, hide), "traceback": traceback_of(error, hide)}
         if sentry.active() is not None:
             self.error = error
 
     def claim(self, pending: list[tuple[Delivery, bool, StoredMessage]]) -> Steps[bool]:
-        """Inside. Returns whether the function must be called now. Records the answer, in the database and in the history of
-        the dead letter in ``pending``; both count only if the transaction is committed."""
+        """Returns whether the function must be called now. Records that decision in the database, and in the history of the
+        dead letter in ``pending``. Runs in the caller's transaction, so both take effect only if that commits."""
         self.report = None
         dying = [(dead, stored.fingerprint) for _, dead, stored in pending] == [(True, self._failure.fingerprint)]
         if not dying:  # it has turned out to be a duplicate, or its key waits
@@ -149,23 +155,24 @@ class OnDeadCall:
 
 
 def plan_on_dead(config: ConsumerConfig, delivery: Delivery, error: BaseException | None = None) -> None:
-    """Gives a message that was just charged with its last failure its call, if its type has a function. ``error`` is what the
-    handler has raised. No other dead letter gets a call."""
+    """Attaches a pending ``on_dead`` call to a message whose last attempt has just failed, if its type has such a function.
+    ``error`` is what the handler raised. No other kind of dead letter gets a call."""
     function = _find_function(config, delivery)
     if function is None or delivery.failure is None or delivery.failure.fate != "dead":
         return
     doubt = _UNANSWERED if delivery.may_be_committed else None
-    if error is not None and any(isinstance(one, HandlerEndedTransaction) for one in within(error)):
+    if error is not None and any(isinstance(cause, HandlerEndedTransaction) for cause in within(error)):
         doubt = _ENDED
     if isinstance(error, HandlerStuck):
         doubt = _STILL_RUNS
-    delivery.contentions = 0  # the function has tries and an excuse of its own
+    delivery.contentions = 0  # the function gets its own lock conflicts and excused timeout
     delivery.timeout_excused = False
     delivery.on_dead = OnDeadCall(config, delivery, function, doubt)
 
 
 def resume_on_dead(config: ConsumerConfig, delivery: Delivery, suspect: CrashSuspect) -> Steps[None]:
-    """Alone. Charges a crash suspect with its saved cause, if the process has died between that and its dead letter."""
+    """Restores a crash suspect's saved failure, if the process died after saving it and before storing the dead letter. The
+    handler then does not run again. Runs outside a transaction."""
     if delivery.failure is not None or delivery.event is None or _find_function(config, delivery) is None:
         return
     if (saved := (yield from on_dead.read_due(config.store.admin, config.number, delivery.name))) is None:
@@ -179,12 +186,13 @@ def resume_on_dead(config: ConsumerConfig, delivery: Delivery, suspect: CrashSus
 
 
 def note_unanswered_commit(config: ConsumerConfig, runs: Iterable[Sequence[Delivery]], verdict: BaseException) -> None:
-    """Marks the messages of these runs if their COMMIT, which has ended with ``verdict``, may have landed. After an outage a
-    handler runs again only if the inbox shows that it has not, so that leaves no doubt."""
+    """Marks the messages of these runs as possibly committed, if their COMMIT, which ended with ``verdict``, may have
+    succeeded. An ordinary outage leaves no such doubt, because the handler runs again only if the inbox shows that the COMMIT
+    failed."""
     consumer = config.consumer
     was_given_up = isinstance(verdict, Unattributed) and isinstance(verdict.error, HandlerTimeout)
     if was_given_up or isinstance(verdict, StoreUnavailable):
-        for delivery in (one for run in runs for one in run):
+        for delivery in (delivery for run in runs for delivery in run):
             if was_given_up or consumer.at_most_once or not consumer.inbox or delivery.on_dead is not None:
                 delivery.may_be_committed = True
 
@@ -201,8 +209,9 @@ def _describe_stage(delivery: Delivery) -> str:
 
 
 def _build_stand_in(delivery: Delivery, function: Handler, attempts: int) -> Delivery:
-    """Returns a copy of the message for the function's run, which must not change what is stored and reported about the
-    handler's. It counts as begun, so that its event is decoded anew, and as dead, so that it is never missed as unsettled."""
+    """Returns a copy of the message for the run of the ``on_dead`` function, which must not change what is stored and reported
+    about the handler's run. The copy counts as begun, so that its event is decoded again, and as dead, so that it is never
+    taken for an unsettled message."""
     stand_in = msgspec.structs.replace(
         delivery,
         handler=function,

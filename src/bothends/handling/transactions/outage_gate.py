@@ -1,7 +1,7 @@
-"""Parks messages while the system that their handler calls is down, and tells their circuit how runs have ended.
+"""Parks messages while the system that their handler calls is down, and reports the outcomes of runs to their circuit.
 
-``core/circuit.py`` and ``core/unavailability.py`` have the rules. Each circuit has two lines: one for keys that have not been
-tried, from which probes are taken first, and one for keys that have failed.
+``core/circuit.py`` and ``core/unavailability.py`` have the rules. Each circuit has two wait queues: one for keys that have not
+been tried, from which probes are taken first, and one for keys that have failed.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ __all__ = ["OutageFailure", "OutageGate"]
 T = TypeVar("T")
 
 _TRIES_MAX = 20
-"""Tries to change a circuit that other workers change at the same time. Their news is then much the same."""
+"""The number of tries to update a circuit that other workers are updating at the same time. Giving up is harmless, because they
+report much the same."""
 _SOON_S, _LATER_S = 0.05, 0.5
 _ALL = LineRoom(1_000, _SOON_S)
 _REMEMBERED_MAX = 10_000
@@ -46,10 +47,11 @@ _log = logs.get("worker")
 
 
 class OutageFailure(NamedTuple):
-    """A failed run that has found another system unavailable."""
+    """Describes a run that failed because another system was unavailable: how long its message has waited, whether the failure
+    is excused from using a retry, and the delay until the next run."""
 
     retry: Retry
-    """The policy by which it is judged."""
+    """The retry policy that applies to the failure."""
     wait: Wait
     is_excused: bool
     delay_s: float
@@ -59,15 +61,17 @@ class OutageFailure(NamedTuple):
 
 
 class OutageGate(Gate):
-    """Sends no statement while the consumer has no circuit. Threads share its fields without a lock, since a lost update only
-    costs calls."""
+    """The gate that parks messages while their circuit is open, because the system that their handler calls is down. Sends no
+    statement while the consumer has no circuit. Threads share the attributes without a lock, because a lost update only causes
+    extra calls."""
 
     prefix = "outage:"
 
     def __init__(
         self, *, patience_max_s: float = math.inf, untried_max_s: float = rules.RETRY_AFTER_MAX_S, sets_aside: bool = True
     ) -> None:
-        """The arguments are for simulations, in which no worker is ever away, or a script says what runs."""
+        """Creates the gate. The arguments are only for simulations, in which no worker is ever absent, or a script decides what
+        runs."""
         self._sets_aside = sets_aside
         self._patience_max_s = patience_max_s
         self._untried_max_s = untried_max_s
@@ -85,40 +89,44 @@ class OutageGate(Gate):
         return bool(self._open_names) and not self._open_names.isdisjoint(_name_circuits(self._consumer, delivery))
 
     def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        found = yield from self._read(config, {name for one in deliveries for name in _name_circuits(config.consumer, one)})
+        circuits = yield from self._read(
+            config, {name for delivery in deliveries for name in _name_circuits(config.consumer, delivery)}
+        )
         for delivery in deliveries:
             names = _name_circuits(config.consumer, delivery)
-            delivery.circuits = {name: found.by_name[name] for name in names if name in found.by_name}
+            delivery.circuits = {name: circuits.by_name[name] for name in names if name in circuits.by_name}
             name, circuit = _find_open_circuit(delivery)
-            if circuit is None or not (self._sets_aside and delivery.is_runnable and _is_held(name, found, delivery)):
+            if circuit is None or not (self._sets_aside and delivery.is_runnable and _is_held(name, circuits, delivery)):
                 continue
-            if not (delivery is deliveries[0] and (yield from _may_probe(config, circuit, delivery, found.now_s))):
+            if not (delivery is deliveries[0] and (yield from _may_probe(config, circuit, delivery, circuits.now_s))):
                 is_tried = last_wait(delivery.history) is not None
                 delivery.waiting = Waiting(
-                    _lines_of(name)[is_tried],
+                    _wait_queues_of(name)[is_tried],
                     "" if is_tried else f"waits for {circuit.system}, which is unavailable",
                     last=is_tried and not _was_woken(delivery),
                 )
 
     def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
-        """Makes a key the probe. That happens only after limits have let it pass, so a key over its limit delays no probe."""
+        """If the first message's circuit is open, tries to make its key the probe, and returns no messages if that fails. This
+        happens only after the limits have let the key pass, so that a key that is over its limit cannot delay the probe."""
         head = part[0]
         name, seen = _find_open_circuit(head)
         if seen is None or not (self._sets_aside and needs_run(head)) or seen.probe == digest_of(head.queue):
             return part
-        found = yield from self._read(config, [name])
-        if not _is_held(name, found, head):
+        circuits = yield from self._read(config, [name])
+        if not _is_held(name, circuits, head):
             return part
-        claimed = rules.with_probe(seen, digest_of(head.queue), found.now_s)
-        is_probe = found.by_name[name] == seen and (yield from self._write(config, found, name, claimed))
+        claimed = rules.with_probe(seen, digest_of(head.queue), circuits.now_s)
+        is_probe = circuits.by_name[name] == seen and (yield from self._write(config, circuits, name, claimed))
         return part if is_probe else ()
 
     # After a transaction
 
     def note_failure(self, config: ConsumerView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
-        """Alone, after the failed run of one message. Returns None unless it has found another system unavailable."""
+        """Reports a message's failed run to its circuits, if the error shows that another system is unavailable, and returns
+        how to treat the failure. Returns None for any other error. Runs outside a transaction."""
         retry = config.retry_of(delivery.handler)
-        if config.consumer.at_most_once or (found := find_unavailability(retry, error, delivery.hide)) is None:
+        if config.consumer.at_most_once or (unavailability := find_unavailability(retry, error, delivery.hide)) is None:
             return None
         redrives = 0 if delivery.stored is None else delivery.stored.redrives
         wait = wait_in(delivery.history, at=config.now(), redrives=redrives, untried_max_s=self._untried_max_s)
@@ -126,29 +134,35 @@ class OutageGate(Gate):
         jitter = config.random()
         is_open = _find_open_circuit(delivery)[1] is not None
         delay_s = wait.delay_s(jitter, is_open=is_open) if is_excused else retry.delay_s(delivery.attempts + 1, jitter)
-        delay_s = max(delay_s, found.retry_after_s)
-        failed = FailedCall(digest_of(delivery.queue), found.system, found.retry_after_s, is_costly=bool(delivery.unknown))
-        own, *shared = _name_circuits(config.consumer, delivery)
-        yield from _as_bookkeeping(self._store_failure(config, own, failed, delay_s))
-        for name in shared:  # it counts values and not keys, so one tenant alone cannot open it
+        delay_s = max(delay_s, unavailability.retry_after_s)
+        failed = FailedCall(
+            digest_of(delivery.queue), unavailability.system, unavailability.retry_after_s, is_costly=bool(delivery.unknown)
+        )
+        own_circuit, *shared = _name_circuits(config.consumer, delivery)
+        yield from _as_bookkeeping(self._store_failure(config, own_circuit, failed, delay_s))
+        # The handler's shared circuit counts ``by`` values instead of keys, so that a single tenant cannot open it.
+        for name in shared:
             is_probe = _find_open_circuit(delivery)[0] == name
-            counted = failed if is_probe else failed._replace(key=digest_of(OrderingKey("", True, own.encode())))
+            counted = failed if is_probe else failed._replace(key=digest_of(OrderingKey("", True, own_circuit.encode())))
             yield from _as_bookkeeping(self._store_failure(config, name, counted, delay_s))
         return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
     def _store_failure(self, config: ConsumerView, name: str, failed: FailedCall, delay_s: float) -> Steps[None]:
-        has_untried = bool((yield from config.store.inbox.first_turns(config.number, _lines_of(name)[:1])))
+        has_untried = bool((yield from config.store.inbox.first_turns(config.number, _wait_queues_of(name)[:1])))
         yield from self._change(
-            config, name, lambda one, now_s: rules.after_failure(one, failed, now_s, delay_s=delay_s, has_untried=has_untried)
+            config,
+            name,
+            lambda circuit, now_s: rules.after_failure(circuit, failed, now_s, delay_s=delay_s, has_untried=has_untried),
         )
 
     def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
-        """Alone. Tells each circuit that has counted failures if a run of this transaction has succeeded."""
+        """Reports the successful runs of a transaction to each of their circuits that has counted failures. Runs outside a
+        transaction."""
         successes = {
-            name: (seen, bool(one.answered))
-            for one in part
-            if one.circuits and one.outcome is Outcome.PROCESSED
-            for name, seen in one.circuits.items()
+            name: (seen, bool(delivery.answered))
+            for delivery in part
+            if delivery.circuits and delivery.outcome is Outcome.PROCESSED
+            for name, seen in delivery.circuits.items()
         }
         for name, (seen, was_answered) in successes.items():
             if seen.keys or seen.is_open:
@@ -158,92 +172,98 @@ class OutageGate(Gate):
     # Regular work
 
     def refresh(self, config: ConsumerView) -> Steps[None]:
-        """Alone. Closes the circuits for which nothing waits, and deletes them some time later."""
-        found = yield from outage_rows.read_unused(config.store.admin, config.number)
-        for name, circuit in found.by_name.items():
+        """Closes the circuits that no key is waiting for, and deletes them some time later. Runs outside a transaction."""
+        circuits = yield from outage_rows.read_unused(config.store.admin, config.number)
+        for name, circuit in circuits.by_name.items():
             if circuit.is_tripped:
-                yield from self._write(config, found, name, circuit.closed(found.now_s)._replace(keys=()))
+                yield from self._write(config, circuits, name, circuit.closed(circuits.now_s)._replace(keys=()))
             else:
-                yield from outage_rows.delete(config.store.admin, config.number, name, found.versions[name])
+                yield from outage_rows.delete(config.store.admin, config.number, name, circuits.versions[name])
         self._has_circuits = bool((yield from outage_rows.read(config.store.admin, config.number, most=1)).by_name)
         if not self._has_circuits:
             self._open_names.clear()
 
     def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
-        found = yield from self._read(config, {line.split(":", 2)[-1] for line in lines})
-        has_probes = any(circuit.probe and circuit.is_due(found.now_s) for circuit in found.by_name.values())
+        circuits = yield from self._read(config, {line.split(":", 2)[-1] for line in lines})
+        has_probes = any(circuit.probe and circuit.is_due(circuits.now_s) for circuit in circuits.by_name.values())
         leased = (yield from outage_rows.read_leased_keys(config.store.admin, config.number)) if has_probes else set()
-        rooms = dict.fromkeys(lines, _ALL)
-        for name, circuit in found.by_name.items():
-            untried, tried = _lines_of(name)
-            is_released = circuit.is_open and not circuit.holds_untried(name, found.now_s)
-            held = [line for line in ((tried,) if is_released else (untried, tried)) if line in rooms]
+        capacities = dict.fromkeys(lines, _ALL)
+        for name, circuit in circuits.by_name.items():
+            untried, tried = _wait_queues_of(name)
+            is_released = circuit.is_open and not circuit.holds_untried(name, circuits.now_s)
+            held = [line for line in ((tried,) if is_released else (untried, tried)) if line in capacities]
             if not (circuit.is_tripped and held):
                 continue
-            is_due = circuit.is_due(found.now_s)
-            rooms |= dict.fromkeys(held, LineRoom(0, _LATER_S if is_due else circuit.next_s - found.now_s))
+            is_due = circuit.is_due(circuits.now_s)
+            capacities |= dict.fromkeys(held, LineRoom(0, _LATER_S if is_due else circuit.next_s - circuits.now_s))
             if is_due and circuit.probe not in leased:
-                rooms[held[0]] = yield from self._find_keys_to_wake(config, found, name, from_both_ends=held[0] == untried)
-        return rooms
+                capacities[held[0]] = yield from self._find_keys_to_wake(
+                    config, circuits, name, from_both_ends=held[0] == untried
+                )
+        return capacities
 
-    def _find_keys_to_wake(self, config: ConsumerView, found: Circuits, name: str, *, from_both_ends: bool) -> Steps[LineRoom]:
-        """Returns the room for a probe or a step that is due. Untried keys are taken from both ends of their line, so that one
-        tenant's burst cannot hide that the others work. The keys of a step are woken by the worker that has stored it."""
-        circuit = found.by_name[name]
+    def _find_keys_to_wake(
+        self, config: ConsumerView, circuits: Circuits, name: str, *, from_both_ends: bool
+    ) -> Steps[LineRoom]:
+        """Returns how many keys to wake for a circuit's probe, or for its next step of resuming. Untried keys are taken from
+        both ends of their wait queue, so that one tenant's burst cannot hide that the others work. Only the worker that stores
+        a step wakes its keys."""
+        circuit = circuits.by_name[name]
         if circuit.is_open:
             newest = int(from_both_ends and circuit.probes % 2 == 0)
             return LineRoom(1 - newest, _SOON_S, newest)
-        stepped = rules.after_step(circuit, found.now_s)
-        keys = stepped.pace if (yield from self._write(config, found, name, stepped)) else 0
+        stepped = rules.after_step(circuit, circuits.now_s)
+        keys = stepped.pace if (yield from self._write(config, circuits, name, stepped)) else 0
         newest = keys // 2 if from_both_ends else 0
         return LineRoom(keys - newest, _LATER_S, newest)
 
     # The table
 
     def _read(self, config: ConsumerView, names: Collection[str]) -> Steps[Circuits]:
-        found = yield from outage_rows.read(config.store.admin, config.number, names)
+        circuits = yield from outage_rows.read(config.store.admin, config.number, names)
         self._consumer = config.consumer
-        self._has_circuits |= bool(found.by_name)
+        self._has_circuits |= bool(circuits.by_name)
         if len(self._open_names) >= _REMEMBERED_MAX:
             self._open_names.clear()
         self._open_names.difference_update(names)
-        self._open_names.update(name for name, circuit in found.by_name.items() if circuit.is_open)
-        return found
+        self._open_names.update(name for name, circuit in circuits.by_name.items() if circuit.is_open)
+        return circuits
 
     def _change(self, config: ConsumerView, name: str, decide: Callable[[Circuit, float], Circuit]) -> Steps[None]:
-        """Stores what ``decide`` makes of the present circuit and the time."""
+        """Updates a circuit to ``decide(circuit, now_s)``, and tries again if another worker has changed it in between."""
         for _ in range(_TRIES_MAX):
-            found = yield from self._read(config, [name])
-            before = found.by_name.get(name) or Circuit.new(found.now_s)
-            after = decide(before, found.now_s)
-            if after == before or (yield from self._write(config, found, name, after)):
+            circuits = yield from self._read(config, [name])
+            before = circuits.by_name.get(name) or Circuit.new(circuits.now_s)
+            after = decide(before, circuits.now_s)
+            if after == before or (yield from self._write(config, circuits, name, after)):
                 return
 
-    def _write(self, config: ConsumerView, found: Circuits, name: str, circuit: Circuit) -> Steps[bool]:
-        """Returns False if the circuit has changed since it was ``found``. So only one worker logs each change."""
-        if not (yield from outage_rows.write(config.store.admin, config.number, name, circuit, found.versions.get(name))):
+    def _write(self, config: ConsumerView, circuits: Circuits, name: str, circuit: Circuit) -> Steps[bool]:
+        """Stores a circuit and logs a change of its state. Returns False, without storing it, if it has changed since
+        ``circuits`` was read. So only one worker logs each change."""
+        if not (yield from outage_rows.write(config.store.admin, config.number, name, circuit, circuits.versions.get(name))):
             return False
         self._has_circuits = True
         handler, value = split_circuit_name(name)
-        about = {"consumer": config.prefix + config.consumer.name, "handler": handler, "system": circuit.system}
-        about |= {} if value is None else {"value": value}
-        was = found.by_name[name].state if name in found.by_name else CircuitState.CLOSED
-        if circuit.is_tripped and was is CircuitState.CLOSED:
-            _log.warning("system_unavailable", **about, effect="its messages wait without using a retry")
-        elif was is not CircuitState.CLOSED and not circuit.is_tripped:
-            _log.info("system_wait_ended", **about, seconds=round(found.now_s - circuit.since_s))
+        fields = {"consumer": config.prefix + config.consumer.name, "handler": handler, "system": circuit.system}
+        fields |= {} if value is None else {"value": value}
+        previous_state = circuits.by_name[name].state if name in circuits.by_name else CircuitState.CLOSED
+        if circuit.is_tripped and previous_state is CircuitState.CLOSED:
+            _log.warning("system_unavailable", **fields, effect="its messages wait without using a retry")
+        elif previous_state is not CircuitState.CLOSED and not circuit.is_tripped:
+            _log.info("system_wait_ended", **fields, seconds=round(circuits.now_s - circuit.since_s))
         return True
 
 
 def _name_circuits(consumer: Consumer, delivery: Delivery) -> Sequence[str]:
-    """Returns the name of the message's own circuit. If a limit has given the value, the handler's circuit follows, since the
-    tenants of a limit may all share one provider."""
+    """Returns the names of a message's circuits. The first is its own. If a limit has provided the ``by`` value, the handler's
+    circuit follows, because all tenants of a limit may share one provider."""
     if not delivery.circuit_names:
         assert delivery.handler is not None
         handler = message_name(delivery.message)
-        own = circuit_name(handler, find_circuit_use(consumer, delivery))
-        is_alone = own == handler or (delivery.handler.retry or consumer.retry).by is not None
-        delivery.circuit_names = (own,) if is_alone else (own, handler)
+        own_circuit = circuit_name(handler, find_circuit_use(consumer, delivery))
+        is_alone = own_circuit == handler or (delivery.handler.retry or consumer.retry).by is not None
+        delivery.circuit_names = (own_circuit,) if is_alone else (own_circuit, handler)
     return delivery.circuit_names
 
 
@@ -252,22 +272,23 @@ def _find_open_circuit(delivery: Delivery) -> tuple[str, Circuit | None]:
     return next(((name, circuit) for name, circuit in (delivery.circuits or {}).items() if circuit.is_open), ("", None))
 
 
-def _lines_of(name: str) -> tuple[str, str]:
-    """Returns the line of the keys that have not been tried, and that of the others."""
+def _wait_queues_of(name: str) -> tuple[str, str]:
+    """Returns the names of a circuit's two wait queues: for keys that have not been tried, and for keys that have failed."""
     untried, tried = outage_rows.LINE_PREFIXES
     return untried + name, tried + name
 
 
-def _is_held(name: str, found: Circuits, delivery: Delivery) -> bool:
+def _is_held(name: str, circuits: Circuits, delivery: Delivery) -> bool:
     """Returns whether the message may run only as the probe."""
-    circuit = found.by_name.get(name)
+    circuit = circuits.by_name.get(name)
     if circuit is None or not circuit.is_open:
         return False
-    return circuit.holds_untried(name, found.now_s) or last_wait(delivery.history) is not None
+    return circuit.holds_untried(name, circuits.now_s) or last_wait(delivery.history) is not None
 
 
 def _may_probe(config: ConsumerView, circuit: Circuit, delivery: Delivery, now_s: float) -> Steps[bool]:
-    """Only a parked key can be the probe, since its lease tells other workers whether it still runs."""
+    """Returns whether this message may run as the probe of an open circuit. Only a parked key can be the probe, because its
+    lease shows other workers whether it is still running."""
     if delivery.stored is None:
         return False
     if circuit.probe == digest_of(delivery.queue):
@@ -279,12 +300,13 @@ def _may_probe(config: ConsumerView, circuit: Circuit, delivery: Delivery, now_s
 
 
 def _was_woken(delivery: Delivery) -> bool:
-    """Returns whether a message comes from a line, and not from the delay after a failure."""
+    """Returns whether a message was woken from a wait queue, as opposed to being retried after a failure's delay."""
     return delivery.stored is not None and delivery.stored.reason == KeyState.WAITING.value
 
 
 def _as_bookkeeping(steps: Steps[T]) -> Steps[T]:
-    """Any error of these statements is an outage of the database, which uses no message's retry."""
+    """Executes statements on the circuits' table, and raises any error as StoreUnavailable, which does not use a message's
+    retry."""
     try:
         return (yield from steps)
     except Exception as error:

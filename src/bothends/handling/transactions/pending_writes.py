@@ -30,7 +30,8 @@ _log = logs.get("worker")
 
 @dataclass(slots=True)
 class PendingWrites:
-    """What one transaction will write at its end."""
+    """Collects what the worker writes at the end of a handler transaction: parked messages, dead letters, blocked keys and
+    emitted events."""
 
     outcomes: list[tuple[Delivery, Outcome]] = field(default_factory=list)
     blocks: list[tuple[Delivery, BlockedKey]] = field(default_factory=list)
@@ -40,7 +41,7 @@ class PendingWrites:
     behind it."""
     rows_added: list[OutboxRow] = field(default_factory=list)
     lines: list[tuple[Delivery, str]] = field(default_factory=list)
-    """Parked messages whose keys join a line."""
+    """The parked messages whose keys join a wait queue, each with the name of that queue."""
     given_back: Sequence[Delivery] = ()
     """Messages that are left for a later transaction. What this one has written for them in the inbox is undone."""
 
@@ -53,8 +54,8 @@ class PendingWrites:
                 self.blocks.append((delivery, BlockedKey(misplaced.stored.queue, KeyState.GAP.value, misplaced.wait_s)))
 
     def check_outcomes(self, part: Sequence[Delivery]) -> None:
-        """Raises AssertionError unless each message has exactly one outcome, or is given back. COMMIT would store the inbox
-        row of any other, which would then count as handled."""
+        """Raises AssertionError unless each message has exactly one outcome, or is given back. Otherwise COMMIT would store the
+        inbox row of a message that was not handled, and it would count as done."""
         accounted = dict(self.outcomes)
         if len(self.outcomes) + len(self.given_back) != len(part) or set(part).difference(accounted, self.given_back):
             raise AssertionError("not every message of a transaction has exactly one outcome, so it is not committed")
@@ -64,8 +65,8 @@ class PendingWrites:
         consumer = config.consumer
         if self.blocks:
             yield from inbox.park(config.number, (), [block for _, block in self.blocks])
-        for dead, some in groupby(self.stored, key=itemgetter(1)):
-            messages = [stored for _, _, stored in some]
+        for dead, group in groupby(self.stored, key=itemgetter(1)):
+            messages = [stored for _, _, stored in group]
             if dead:
                 yield from inbox.dead_letter(config.number, consumer.owner or "", messages)
                 if consumer.dead_letter_topic is not None:
@@ -74,20 +75,21 @@ class PendingWrites:
                 yield from inbox.park(config.number, messages, ())
         if self.lines:
             yield from inbox.join_lines(config.number, {delivery.queue: line for delivery, line in self.lines}, consumer.bands)
-        if consumer.inbox and (dropped := [one.name for one, _ in self.outcomes if one.dropped]):
+        if consumer.inbox and (dropped := [delivery.name for delivery, _ in self.outcomes if delivery.dropped]):
             yield from note_dropped(config.store.admin, config.number, dropped)
         if consumer.sequenced:
             yield from record_versions(config, self.outcomes)
         if self.rows_added:
             yield from add_emitted(config, self.rows_added)
         if consumer.commands:
-            letters = {one: stored for one, dead, stored in self.stored if dead}
+            letters = {delivery: stored for delivery, dead, stored in self.stored if dead}
             yield from send_replies(config, self.outcomes, letters, self.rows_added)
 
 
 def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:
-    """Adds emitted events. A message that is handled again emits them again with the same ids, and those that exist stay as
-    they are. Without an inbox messages are often handled again, so the ids are then remembered for longer than the rows."""
+    """Adds the events that handlers have emitted to the outbox. A message that is handled again emits them again with the same
+    ids, and events that already exist stay as they are. Without an inbox, messages are often handled again, so the ids are then
+    remembered for longer than the rows."""
     consumer = config.consumer
     outbox = config.outbox
     if consumer.commands and not (rows_added := (yield from store_replies(config, rows_added))):
@@ -95,13 +97,13 @@ def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Step
     if config.by_message:
         yield from outbox.add(rows_added)
         return
-    if consumer.inbox and not any(one.given_id for one in rows_added):
+    if consumer.inbox and not any(row.given_id for row in rows_added):
         yield from outbox.add(rows_added, again=True)
         return
-    for one in rows_added:
-        marked = msgspec.structs.replace(one, given_id=one.given_id or not consumer.inbox)
+    for row in rows_added:
+        marked = msgspec.structs.replace(row, given_id=row.given_id or not consumer.inbox)
         try:
             yield from outbox.add([marked], again=True)
         except DuplicateEventId:
-            if one.given_id:
-                _log.info("event_known", id=one.id, type=one.type, effect="it was added before, and is not added again")
+            if row.given_id:
+                _log.info("event_known", id=row.id, type=row.type, effect="it was added before, and is not added again")

@@ -1,5 +1,5 @@
-"""Answers requests. ``ctx.reply`` stores the reply in the request's inbox row. At the end of the transaction it is added to
-the outbox. Each copy of the request gets it again, from that row."""
+"""Answers requests. ``ctx.reply`` stores the reply in the request's inbox row, and at the end of the transaction the reply is
+added to the outbox. Each duplicate of the request gets the same reply again, from that row."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of
 
 
 class ReplyRow(OutboxRow, frozen=True):
-    """A reply among the emitted events, so that a savepoint takes it back as it does these. ``source`` and ``id`` are the
-    request's."""
+    """A reply to a request. It is buffered with the emitted events, so that rolling back a savepoint discards it like them.
+    ``source`` and ``id`` are those of the request."""
 
     key_digest: bytes
 
@@ -57,7 +57,7 @@ def send_replies(
     """Adds a reply to the outbox for each request that this transaction settles. ``letters`` are its dead letters. Must run
     after its other writes."""
     dead = {delivery: dead_letter_failure(stored.reason, stored.error) for delivery, stored in letters.items()}
-    given = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, ReplyRow)}
+    new_replies = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, ReplyRow)}
     rows = []
     for delivery, outcome in outcomes:
         headers = dict(delivery.record.headers)
@@ -65,7 +65,7 @@ def send_replies(
         is_request = not ignored if delivery.handler is None else delivery.handler.event.command
         if REPLY_TO not in headers or not is_request or outcome is Outcome.PARKED:
             continue
-        reply = given.get(delivery.name) if outcome is Outcome.PROCESSED else dead.get(delivery)
+        reply = new_replies.get(delivery.name) if outcome is Outcome.PROCESSED else dead.get(delivery)
         reply = reply or (yield from _read_stored_reply(config, delivery))
         if ignored and reply in (None, _NO_REPLY):
             reply = _DROPPED
@@ -82,16 +82,16 @@ def send_replies(
 def _read_stored_reply(config: ConsumerView, delivery: Delivery) -> Steps[Reply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
     admin = config.store.admin
-    found = yield from read_state(admin, config.number, delivery.name)
-    if found is None or found.state == InboxState.PARKED.value:
+    inbox_row = yield from read_state(admin, config.number, delivery.name)
+    if inbox_row is None or inbox_row.state == InboxState.PARKED.value:
         return None
-    if found.state != InboxState.PROCESSED.value:
+    if inbox_row.state != InboxState.PROCESSED.value:
         letter = yield from read_failure(admin, config.number, delivery.name)
         if letter is None:
             return failure("discarded", DISCARDED_LETTER)
         return dead_letter_failure(letter.reason, letter.error)
     try:
-        return _NO_REPLY if found.result is None else msgspec.msgpack.decode(found.result, type=Reply)
+        return _NO_REPLY if inbox_row.result is None else msgspec.msgpack.decode(inbox_row.result, type=Reply)
     except msgspec.DecodeError:  # a result of ``inbox.add``, which is no reply
         return _NO_REPLY
 
@@ -120,8 +120,9 @@ def has_deadline(delivery: Delivery, header: str = DEADLINE) -> bool:
 
 
 def has_missed_deadline(config: ConsumerView, delivery: Delivery) -> Steps[bool]:
-    """Alone. Returns whether a request must not get a run with ``effects=True``. No rollback undoes such a run, so the first
-    verdict is stored among the outside calls, and binds all later runs and all workers."""
+    """Returns whether a request has missed its deadline, and so must not run in a handler with ``effects=True``. No rollback
+    undoes such a run, so the first decision is stored with the ``ctx.once`` calls, and binds all later runs and all workers.
+    Runs outside a transaction."""
     if not has_deadline(delivery):
         return False
     is_missed = is_over(dict(delivery.record.headers), config.now())
@@ -129,7 +130,8 @@ def has_missed_deadline(config: ConsumerView, delivery: Delivery) -> Steps[bool]
 
 
 def waiting_commands(consumer: Consumer, delivery: Delivery) -> list[str]:
-    """Returns the commands whose consumers wait while this message's handler does: its own, and those of its callers."""
+    """Returns the command types whose consumers are blocked while this message's handler waits: those of its own consumer, and
+    those of its callers."""
     try:
         callers = msgspec.json.decode(dict(delivery.record.headers).get(WAITING, b"[]"), type=list[str])
     except (msgspec.DecodeError, UnicodeError):  # another program's header of that name

@@ -24,7 +24,8 @@ _GAP = "sequence_gap"
 
 
 class OutOfSequence(NamedTuple):
-    """What happens to a message that must not run: it is ignored, parked for ``wait_s`` seconds at most, or dead."""
+    """The decision for a message whose version is out of sequence: it is ignored, parked for at most ``wait_s`` seconds, or
+    becomes a dead letter."""
 
     outcome: Outcome
     stored: StoredMessage | None = None
@@ -32,35 +33,38 @@ class OutOfSequence(NamedTuple):
 
 
 def find_out_of_sequence(config: ConsumerView, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequence]]:
-    """Locks the entities, and returns the messages that must not run if the others run in the given order."""
+    """Locks the rows of the messages' entities, and returns the messages whose version is too old or too new, assuming that the
+    others run in the given order."""
     versions = {delivery: delivery.sequence for delivery in runs if delivery.sequence is not None}
     if not versions:
         return {}
     applied = yield from config.store.sequences.lock(config.number, [entity for entity, _ in versions.values()])
-    found = {}
+    misplaced = {}
     for delivery, (entity, version) in versions.items():
-        delivery.problem = None  # of a transaction that was rolled back
+        delivery.problem = None  # it may be left from a transaction that was rolled back
         if version <= applied[entity]:
-            found[delivery] = OutOfSequence(Outcome.IGNORED)
+            misplaced[delivery] = OutOfSequence(Outcome.IGNORED)
         elif version == applied[entity] + 1 or config.consumer.gap == "pass":
             applied[entity] = version
         else:
-            found[delivery] = yield from _decide_on_version_gap(config, delivery, entity, version, applied[entity])
-    return found
+            misplaced[delivery] = yield from _decide_on_version_gap(config, delivery, entity, version, applied[entity])
+    return misplaced
 
 
 def _decide_on_version_gap(
     config: ConsumerView, delivery: Delivery, entity: Entity, version: int, applied: int
 ) -> Steps[OutOfSequence]:
     consumer = config.consumer
-    was = delivery.stored
+    parked = delivery.stored
     error = (
         f"{entity.key!r:.200} has version {version}, but version {applied + 1} has not been handled: redrive or resend it, or "
         f"give it up with `bothends keys advance`"
     )
     stored = delivery.to_stored(reason=_GAP, error=error, fingerprint="")
     stored = stored._replace(queue=entity.gap_key(version, delivery.name), fingerprint=fingerprint_of_reason(_GAP, stored.type))
-    wait_s = consumer.gap_patience.total_seconds() - (was.parked_s if was is not None and was.queue == stored.queue else 0.0)
+    wait_s = consumer.gap_patience.total_seconds() - (
+        parked.parked_s if parked is not None and parked.queue == stored.queue else 0.0
+    )
     if wait_s <= 0 and (yield from may_be_parked(config.store.admin, config.number, entity, applied + 1)):
         wait_s = consumer.gap_patience.total_seconds()  # the next version is not missing, it only has not run yet
     # A redriven message waits under either policy, since the dead letters of one entity come back in any order.
@@ -71,8 +75,13 @@ def _decide_on_version_gap(
 
 
 def record_versions(config: ConsumerView, outcomes: Sequence[tuple[Delivery, Outcome]]) -> Steps[None]:
-    """Stores the versions that this transaction has applied. Must follow its parking, since it may wake those messages."""
+    """Stores the entity versions that this transaction has applied. Must be called after the transaction has parked its
+    messages, because it may wake them."""
     return config.store.sequences.advance(
         config.number,
-        dict(one.sequence for one, outcome in outcomes if one.sequence is not None and outcome is Outcome.PROCESSED),
+        dict(
+            delivery.sequence
+            for delivery, outcome in outcomes
+            if delivery.sequence is not None and outcome is Outcome.PROCESSED
+        ),
     )

@@ -1,8 +1,10 @@
-"""Finds the messages that need no run of their handler, such as a request whose caller has given up.
+"""Finds the messages whose handler need not run, such as a request whose caller has given up.
 
-Such a message gets a substitute handler with ``skips_run=True``, which only settles it. The gates never see it, so it takes no
-slot of a limit, waits for no outage, and tells a circuit nothing. It still waits behind earlier messages of its key.
-A saga's step is withdrawn in this way if it is not begun at its deadline. It is never undone then, so it runs in case of doubt.
+Such a message gets a substitute handler with ``skips_run=True``, which only settles it. The gates never see the message, so it
+uses no slot of a limit, waits for no outage, and does not affect a circuit. It still waits behind earlier messages of its key.
+
+A saga's step is withdrawn in this way if it has not begun by its deadline. A withdrawn step is never undone, so in case of
+doubt the step runs.
 """
 
 from __future__ import annotations
@@ -38,10 +40,13 @@ def skip_run(delivery: Delivery, substitute: Handler) -> None:
 
 
 def skip_needless_runs(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
-    """Alone. Is called before the gates, and again before the start marker, since a gate may have paused."""
+    """Gives a substitute handler to cancelled Django tasks, expired requests and late saga steps. Called before the gates, and
+    again before the start marker is written, because a gate may have paused. Runs outside a transaction."""
     if (find_cancelled := config.consumer.find_cancelled) is not None:
         runs = list(filter(needs_run, deliveries))
-        substitutes = yield from find_cancelled(config.store.admin, [one.message for one in runs if one.message is not None])
+        substitutes = yield from find_cancelled(
+            config.store.admin, [delivery.message for delivery in runs if delivery.message is not None]
+        )
         for delivery in runs:
             if delivery.name in substitutes:
                 skip_run(delivery, substitutes[delivery.name])
@@ -54,10 +59,11 @@ def skip_needless_runs(config: ConsumerView, deliveries: Sequence[Delivery]) -> 
 
 
 def count_step_runs(config: ConsumerView, part: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
-    """Alone, right before the runs. Counts one for each step that could be withdrawn later, and returns their names. A step
-    whose withdrawal is stored already, as by a worker with another copy of it, is withdrawn instead."""
+    """Records a run for each saga step that could be withdrawn later, and returns the names of those steps. A step whose
+    withdrawal is already stored, for example by a worker with another copy of it, is withdrawn instead. Runs outside a
+    transaction, right before the handlers."""
     steps = _select_withdrawable(config, part)
-    counted = yield from count_runs(config.store, config.number, {one.name for one in steps})
+    counted = yield from count_runs(config.store, config.number, {step.name for step in steps})
     for delivery in steps:
         if delivery.name not in counted:
             skip_run(delivery, _WITHDRAWAL)
@@ -66,7 +72,7 @@ def count_step_runs(config: ConsumerView, part: Sequence[Delivery]) -> Steps[set
 
 def _withdraw_late_steps(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
     steps = _select_withdrawable(config, deliveries)
-    late = [one for one in steps if is_over(dict(one.record.headers), config.now(), WITHDRAW_AFTER)]
+    late = [step for step in steps if is_over(dict(step.record.headers), config.now(), WITHDRAW_AFTER)]
     not_begun = yield from select_not_begun(config.store, config.number, map(_as_waiting, late))
     withdrawn = yield from record_withdrawals(config.store, config.number, not_begun)
     for delivery in late:
@@ -75,9 +81,10 @@ def _withdraw_late_steps(config: ConsumerView, deliveries: Sequence[Delivery]) -
 
 
 def _select_withdrawable(config: ConsumerView, deliveries: Sequence[Delivery]) -> list[Delivery]:
-    """Returns the steps that know of no run. A resent copy is left out, since it may have run long ago."""
-    steps = [one for one in deliveries if needs_run(one) and has_deadline(one, WITHDRAW_AFTER)]
-    return [one for one in steps if not (one.resent is not None or one.doubtful_runs or _as_waiting(one).has_run)]
+    """Returns the saga steps that have a withdrawal deadline and no known run. A resent copy is left out, because it may have
+    run long ago."""
+    steps = [delivery for delivery in deliveries if needs_run(delivery) and has_deadline(delivery, WITHDRAW_AFTER)]
+    return [step for step in steps if not (step.resent is not None or step.doubtful_runs or _as_waiting(step).has_run)]
 
 
 def _as_waiting(delivery: Delivery) -> WaitingMessage:

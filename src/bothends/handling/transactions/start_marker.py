@@ -1,6 +1,5 @@
-"""Writes and deletes the start marker, which shows after a crash what has run, and makes the runs wait that must not overlap
-with others: those of crash suspects, and copies of a task.
-"""
+"""Writes and deletes the start marker, the row that shows after a crash which messages were running. Also delays the runs that
+must not overlap with others: those of crash suspects, and copies of a Django task."""
 
 from __future__ import annotations
 
@@ -30,27 +29,30 @@ from bothends.stores.inbox_types import LAPSES_MAX
 __all__ = ["BatchStartMarker", "StartMarker"]
 
 _LAPSES_TRIES = 100
-"""Tries to store a suspect's lapses while another writer has SQLite's file. After them its next crash counts from zero."""
+"""The number of tries to store a suspect's lapses while another writer has locked the SQLite file. If all fail, its next crash
+is counted from zero."""
 _TURN_BACKOFF = Backoff(0.001, 0.02)
 _CROWD_BACKOFF = Backoff(0.02, 0.5)
 _COPY_BACKOFF = Backoff(0.05, 2.0)
 
 
 class StartMarker:
-    """The start marker of one work, which has at most one at a time. No transaction is open when a method is called."""
+    """Manages the start marker of one work item: a committed row that names the messages that are about to run, so that a crash
+    can be attributed to them. A work item has at most one marker at a time. No transaction is open when a method is called."""
 
     def __init__(self, config: ConsumerConfig) -> None:
         self._config = config
         self._inbox = config.store.inbox
         self.id: int | None = None
-        """None while no marker is open. Other threads read this."""
+        """The id of the marker's row, or None while no marker is open. Other threads read this."""
         self.written_s: float | None = None
         """When the marker was written, if it has several messages."""
 
     def write(
         self, deliveries: Sequence[Delivery], *, suspect: CrashSuspect | None = None, alone: bool = False
     ) -> Commands[None]:
-        """Commits the start marker, once per run of these messages. A suspect's marker also stores its number of crashes."""
+        """Commits a start marker for these messages, unless one is already open. A crash suspect's marker also stores its
+        number of crashes."""
         if self.id is not None:
             return
         self.id = yield from self._inbox.mark_start(
@@ -65,8 +67,8 @@ class StartMarker:
         self.written_s = None if len(deliveries) == 1 else self._config.batch_sizer.clock()
 
     def write_ahead(self, part: Sequence[Delivery]) -> Commands[bool]:
-        """Like ``write``, but the marker may also serve the transactions after this one. Returns True if its statement has
-        also shown that a message with effects is new, and that its key does not wait."""
+        """Like ``write``, but the marker may also cover the following transactions. Returns True if the same statement has also
+        shown that a message with ``effects=True`` is new, and that its key is not blocked."""
         yield from self.write(part)
         return False
 
@@ -76,11 +78,14 @@ class StartMarker:
             self.id = None
 
     def isolate_suspect(self, part: Sequence[Delivery], suspect: CrashSuspect, *, is_gated: bool) -> Commands[None]:
-        """Waits for a suspect's turn, and commits a start marker that says whether it is exclusive.
+        """Waits until a crash suspect may run, and commits a start marker that says whether the run is exclusive.
 
-        A gate may still refuse the run, and this marker is deleted then. So if it ``is_gated``, the marker of its latest death
-        stays until it is settled, and tells other processes its crashes."""
-        yield from self.delete()  # only before a run: it also shows whether a COMMIT without an answer landed
+        A gate may still refuse the run, and the new marker is deleted then. So with ``is_gated``, the marker of the suspect's
+        latest crash is kept until the message is settled, and preserves its crash count for other processes.
+        """
+        # The previous marker is replaced only now that a run follows. Until then it also shows whether a COMMIT that got no
+        # answer has succeeded.
+        yield from self.delete()
         whole = suspect.lapses >= LAPSES_MAX
         alone = (yield from self._wait_for_suspect_turn(part[0], suspect, whole=whole)) is Turn.EXCLUSIVE
         staying = sorted(suspect.alone)[-1:] if is_gated else []
@@ -88,11 +93,13 @@ class StartMarker:
         yield from self.write(part, suspect=replace(suspect, alone=replaced), alone=alone)
         suspect.alone = staying
         assert self.id is not None
+        # A run that is not exclusive counts a lapse in advance, because nothing can be stored once the process has died.
         if lapses := suspect.lapses + (not alone):
             for tries in range(1, _LAPSES_TRIES + 1):
                 if (yield from self._inbox.mark_lapses(self.id, lapses, alone=alone)):
                     break
                 yield from _pause_before_run(_TURN_BACKOFF.after(tries))
+        # The run is exclusive only for a few seconds, so that a slow suspect does not stop all other consumers.
         if alone and not whole:
             yield Lapse(self.id, lapses + 1)
 
@@ -110,10 +117,12 @@ class StartMarker:
             yield from _pause_before_run(_TURN_BACKOFF.after(tries := tries + 1))
 
     def wait_for_running_copies(self, delivery: Delivery) -> Commands[None]:
-        """Waits while another run has a copy of this call of a task, which has no key, no inbox row yet and no ``ctx.once``.
+        """Waits while another run is executing a copy of the same Django task call. Nothing else keeps such copies apart,
+        because the call has no key, no inbox row yet and no ``ctx.once``.
 
-        Each run looks after its own start marker is committed, so at least one of two sees the other. It waits without a
-        marker, or both might wait."""
+        Each run checks after committing its own start marker, so at least one of two runs sees the other. A run deletes its
+        marker while it waits, or both might wait for each other.
+        """
         config = self._config
         tries = 0
         until_s = config.batch_sizer.clock() + config.claim_s
@@ -128,31 +137,33 @@ class StartMarker:
 
 
 class BatchStartMarker(StartMarker):
-    """The start marker of new messages, which may last for several transactions."""
+    """The start marker for a batch of new messages. One marker may cover several transactions."""
 
     def __init__(self, config: ConsumerConfig, batch: Sequence[Delivery], duplicates: Container[Name]) -> None:
         super().__init__(config)
         self._batch = batch
         self._duplicates = duplicates
-        """Messages that were in the inbox a moment ago."""
+        """The messages that were in the inbox a moment ago, and so are expected to be duplicates."""
         self._marked: Sequence[Delivery] = ()
 
     def write(
         self, deliveries: Sequence[Delivery], *, suspect: CrashSuspect | None = None, alone: bool = False
     ) -> Commands[None]:
-        """Known duplicates are left out, or each would run alone after a crash. One name must stay: a marker is deleted with
+        """Commits a start marker for these messages, unless the open one covers them. Known duplicates are left out, because
+        each would otherwise run alone after a crash. At least one name is kept, because a leftover marker is deleted only with
         its last suspect."""
         if self._covers(deliveries[0]):
             return
-        yield from self.delete()  # a duplicate's COMMIT leaves it
+        yield from self.delete()  # a transaction with only duplicates has not deleted the old marker
         marked = self._marked = list(deliveries)
         yield from super().write(
             [d for d in marked if d.name not in self._duplicates] or marked[:1], suspect=suspect, alone=alone
         )
 
     def write_ahead(self, part: Sequence[Delivery]) -> Commands[bool]:
-        """Commits one marker for all messages that are left. A message with effects gets one of its own, so that other
-        workers wait only for the call that has begun."""
+        """Commits one start marker for all remaining messages of the batch. A message with ``effects=True`` gets a marker of
+        its own, so that other workers wait only for the call that has begun. Returns True if such a message was found to be
+        new, and its key not blocked."""
         head = part[0]
         if self._covers(head):
             return False
@@ -163,13 +174,14 @@ class BatchStartMarker(StartMarker):
         yield from self.delete()
         self._marked = [head]
         self.written_s = None
+        # One statement writes the marker and checks the inbox and the key, which saves a round trip before the handler.
         self.id, may_run = yield from self._inbox.mark_start_and_check(
             self._config.number, self._config.worker, head.name, head.queue, call=call_of([head]).encoded()
         )
         return may_run
 
     def is_needed_after(self, part: Sequence[Delivery]) -> bool:
-        """Returns whether a message of the marker is left to run once these are done."""
+        """Returns whether the marker covers a message that still has to run after those in ``part``."""
         within = set(map(id, part))
         return any(d.outcome is None and id(d) not in within for d in self._marked)
 
@@ -178,7 +190,7 @@ class BatchStartMarker(StartMarker):
 
 
 def _pause_before_run(seconds: float) -> Commands[None]:
-    """Waits before a run, which must still be allowed to begin afterwards."""
+    """Pauses before a run, and raises NotBegun if the run may no longer begin afterwards."""
     yield Pause(seconds)
     if not (yield Control.FENCE):
         raise NotBegun

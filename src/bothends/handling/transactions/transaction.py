@@ -1,7 +1,7 @@
-"""Takes the messages of a new batch or a retried key through one transaction after another.
+"""Takes the messages of a new batch, or of a retried key, through one transaction after another.
 
 select, gates ─▶ start marker ─▶ BEGIN ─▶ handlers ─▶ commit check ─▶ COMMIT
-                 (StartMarker)            (HandlerCalls)   └─▶ ROLLBACK ─▶ (Blame)
+                 (StartMarker)         (HandlerCaller)    └─▶ ROLLBACK ─▶ (FailureAttribution)
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ _IGNORED = repeat(Outcome.IGNORED)
 
 
 class HandlerTransaction(ABC):
-    """Handles messages in transactions. Base of ``Batch`` and ``KeyRetry``. The thread that has the work owns it."""
+    """The base class of ``NewMessageBatch`` and ``ParkedKeyRetry``, which handle messages in one or more database transactions.
+    Only the thread that owns the work item uses it."""
 
     writes_class: ClassVar[type[PendingWrites]] = PendingWrites
 
@@ -76,12 +77,14 @@ class HandlerTransaction(ABC):
         self._passage: Passage | None = None
         """Set if the messages of the current transaction have to pass gates."""
         self._judged_suspects: set[Delivery] = set()
-        """The crash suspects that were judged ahead of the gates."""
+        """The crash suspects whose crashes were already counted before they reached the gates."""
         self._counted_steps: set[Name] = set()
-        """The saga steps for which the current transaction has counted a run. Those without an effect are uncounted."""
+        """The saga steps for which the current transaction has recorded a run. The record is removed again for those whose run
+        had no effect."""
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
-        """Notes that the run of ``culprits`` was abandoned. The thread that takes over calls this, and then ``commands``."""
+        """Records that the run of ``culprits`` has timed out and its thread was abandoned. The thread that takes over calls
+        this, and then ``commands``."""
         self.calls.open_call = None
         self.config.suspects.leave(culprits[0].name)
         self.blame.handle_timeout(culprits, error)
@@ -99,16 +102,18 @@ class HandlerTransaction(ABC):
                 or suspects.get(delivery.name) is not None
                 or (delivery.stored is not None and self._needs_own_transaction(delivery))
             ):
+                # This message needs a transaction of its own. End the part before it, or return it alone if it is the first.
                 return part[: number or 1]
         return part
 
     def _select_through_gates(
         self, pending: Sequence[Delivery], first_part: Callable[[Sequence[Delivery]], Sequence[Delivery]]
     ) -> Commands[Sequence[Delivery]]:
-        """Returns the messages of the next transaction, of which the gates may have set some aside. Returns none if a lock
-        was in the way."""
+        """Returns the messages of the next transaction, some of which the gates may have marked as waiting. Returns no messages
+        after a lock conflict."""
         gates = [gate for gate in self.config.gates if gate.is_active()]
-        may_wait = gates and not self.config.consumer.at_most_once  # what is parked or given back might run again
+        # With ``at_most_once`` the gates are skipped, because a message that is parked or given back might run again.
+        may_wait = gates and not self.config.consumer.at_most_once
         self._passage = Passage(self.config, gates) if may_wait else None
         if self._passage is None or not any(delivery.is_runnable for delivery in pending):
             return first_part(pending)
@@ -117,24 +122,30 @@ class HandlerTransaction(ABC):
         try:
             if not (yield Control.FENCE):
                 raise NotBegun
-            yield from execute_bookkeeping(self.marker.delete())  # a wait is no run, and slots end with it
+            # Delete the start marker before the gates, which may wait. If the process died during the wait, the marker would
+            # make these messages crash suspects although they were not running. Deleting it also frees the slots of concurrency
+            # limits that are tied to it.
+            yield from execute_bookkeeping(self.marker.delete())
             yield from self._judge_suspects_ahead(pending)
             yield from execute_bookkeeping(skip_needless_runs(self.config, pending))
             part: Sequence[Delivery] = yield from execute_bookkeeping(self._passage.select(pending, first_part))
         except NotBegun:
             if head.is_runnable:
                 raise
-            return pending[:1]  # its failure may still be stored
+            # No handler may begin, but the first message needs none. Its outcome, such as a failure, may still be stored.
+            return pending[:1]
         except Contended as contended:
             yield Control.ROLLBACK
             yield from self.blame.handle_lock_conflict(pending[:1], contended)
             return ()
+        # The message is about to be parked and later read anew. Save its uncharged failures, or their count would start over.
         if head.waiting is not None:
             self.config.excuses.save(head)
         return part
 
     def _judge_suspects_ahead(self, pending: Sequence[Delivery]) -> Commands[None]:
-        """A suspect whose handler will not run again must not wait for a gate. Parked, it would lose its saved cause."""
+        """Counts the crashes of each crash suspect before the gates are asked. A suspect whose handler will not run again must
+        not wait at a gate, because parking would lose the failure that was saved for its ``on_dead`` function."""
         suspects = self.config.suspects
         for delivery in pending if suspects else ():
             suspect = suspects.get(delivery.name)
@@ -143,20 +154,25 @@ class HandlerTransaction(ABC):
                 self._judged_suspects.add(delivery)
 
     def _judge_suspect(self, delivery: Delivery, suspect: CrashSuspect) -> Commands[None]:
-        """Charges a suspect with the cause that was saved for its ``on_dead``, or else with its crashes. May be repeated."""
+        """Charges a crash suspect with the failure that was saved for its ``on_dead`` function, or else with its crashes. May
+        be repeated."""
         yield from execute_bookkeeping(resume_on_dead(self.config, delivery, suspect))
         self.blame.count_crashes(delivery, suspect)
 
     def _try_transaction(self, part: Sequence[Delivery]) -> Commands[None]:
-        """Carries out one transaction, a suspect's while nothing else runs. If it ends without a commit, decides what
-        that means for its messages."""
+        """Executes one transaction with these messages; a crash suspect's runs while nothing else does. If the transaction ends
+        without a commit, decides what that means for its messages."""
         head = part[0]
         self.calls.open_call = None
-        self.blame.fail_if_run_must_not_repeat(head)  # before the fence: a message that is given back begins anew
+        # With ``at_most_once``, count an interrupted run as failed before the fence. The fence may give the message back, and
+        # it would then start afresh and run a second time.
+        self.blame.fail_if_run_must_not_repeat(head)
         if not (yield Control.FENCE):
             if (head.failure is None and head.waiting is None) or not head.begun:
                 raise NotBegun
-            part = part[:1]  # a failure counts as a success would, or a slow handler's attempts might never run out
+            # No more handlers may begin, but this message has already run, so store its outcome. If a slow handler always lost
+            # its partition and its failure were dropped, its attempts would never run out.
+            part = part[:1]
         suspect = self._suspect = self.config.suspects.get(head.name) if head.waiting is None else None
         self.calls.reset(part)
         self._counted_steps = set()
@@ -168,6 +184,7 @@ class HandlerTransaction(ABC):
             self.blame.note_commit(head)
             late_failure = self.calls.late_failure
         except TooLate:
+            # No handler was called. The caller's loop takes the messages through the gates again.
             yield Control.ROLLBACK
         except HandlerFailed as failed:
             yield Control.ROLLBACK
@@ -179,7 +196,8 @@ class HandlerTransaction(ABC):
             self.discarded_runs.rolled_back("its pipeline has failed")
         except Contended as contended:
             yield Control.ROLLBACK
-            is_deadlock = any(sqlstate_of(one) == "40P01" for one in within(contended.error))
+            # 40P01 is PostgreSQL's code for a deadlock.
+            is_deadlock = any(sqlstate_of(cause) == "40P01" for cause in within(contended.error))
             self.discarded_runs.rolled_back(DEADLOCK if is_deadlock else "its transaction has lost against another one")
             yield from self.blame.handle_lock_conflict(part, contended)
         except Unattributed as unattributed:
@@ -187,47 +205,60 @@ class HandlerTransaction(ABC):
             self.blame.handle_unattributed_failure(part, unattributed.error)
             self.discarded_runs.rolled_back("its transaction has failed at its end")
         except Released as released:
+            # Another process has taken this worker for dead and removed its start marker. Normally the messages are given back,
+            # but with ``at_most_once`` their run must be stored as failed instead.
             if not (self.config.consumer.at_most_once and isinstance(released.__cause__, StartMarkerGone)):
                 raise
             if head.stored is not None and head.failure is not None:
-                raise  # an earlier COMMIT without an answer may have landed: its key must be read anew
-            yield Control.ROLLBACK  # the message is not given back, since it would run again
+                # An earlier COMMIT that got no answer may have succeeded, so the key's messages must be read again.
+                raise
+            yield Control.ROLLBACK  # keep the message: if it were given back, it would run again
             self.discarded_runs.rolled_back(str(released))
             yield from execute_bookkeeping(self.marker.delete())
         finally:
             if suspect is not None:
                 self.config.suspects.leave(head.name)
         yield from self._finish_transaction(part, suspect)
+        # The runs before the failed call are committed. Only now is that failure handled.
         if late_failure is not None:
             yield from self.blame.handle_failed_call(late_failure.deliveries, late_failure.error)
             self.discarded_runs.runs.append(late_failure.deliveries)
             self.discarded_runs.rolled_back("a handler of its transaction has failed")
 
     def _finish_transaction(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
-        """Updates what was noted for a transaction's runs, now that it has ended."""
+        """Cleans up after a transaction: ends a crash suspect's isolation, removes the run records of saga steps that had no
+        effect, and reports successes to circuits."""
         head = part[0]
         if suspect is not None:
             yield Control.SHARED
             if head.outcome is not None:
-                yield from execute_bookkeeping(self.marker.delete())  # a duplicate's COMMIT leaves it
+                # A transaction with only duplicates has not deleted the marker.
+                yield from execute_bookkeeping(self.marker.delete())
                 yield from execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
-        if unused := self._counted_steps and self._counted_steps - {one.name for one in part if one.doubtful_runs}:
+        if unused := self._counted_steps and self._counted_steps - {
+            delivery.name for delivery in part if delivery.doubtful_runs
+        }:
             yield from execute_bookkeeping(uncount_runs(self.config.store, self.config.number, unused))
         if self.config.outages.is_active():
             runs = [delivery for delivery in part if delivery.handler is None or not delivery.handler.skips_run]
             yield from self.config.outages.note_successes(self.config, runs)
 
     def _prepare_runs(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[bool]:
-        """Decides what the transaction will call, and commits what must be known if that kills the process. Returns True if
-        that has also shown that an effects handler may run."""
+        """Decides which handlers the transaction will call, and commits what must be known if they kill the process: the start
+        marker, and the failure for an ``on_dead`` function. Returns True if that has also shown that a handler with
+        ``effects=True`` may run."""
         head = part[0]
         is_checked = False
         if suspect is not None:
             yield from self._judge_suspect(head, suspect)
-            head.doubtful_runs += 1  # the start marker that shows the earlier run is deleted with this one's outcome
+            # The run before the crash may have had an effect. Count it, because the start marker that shows it is deleted
+            # together with this run's outcome.
+            head.doubtful_runs += 1
         self.blame.fail_if_begun_elsewhere(head, is_suspect=suspect is not None)
         yield from execute_bookkeeping(skip_needless_runs(self.config, part))
         on_dead = self.calls.on_dead = head.on_dead
+        # The start marker is needed only if user code will run. With gates it covers only this transaction, because it is
+        # deleted before the next wait. Without gates one marker may serve the rest of the batch.
         if any(map(may_call_user_code, part)):
             if suspect is not None:
                 yield from execute_bookkeeping(self.marker.isolate_suspect(part, suspect, is_gated=self._passage is not None))
@@ -240,7 +271,7 @@ class HandlerTransaction(ABC):
         return is_checked and head.resent is None  # an old copy must pass further checks
 
     def _handle_if_confirmed(self, part: Sequence[Delivery], *, is_checked: bool) -> Commands[None]:
-        """Carries out the transaction, with those messages that the gates still let pass."""
+        """Executes the transaction with those messages that the gates still let pass, now that the start marker is written."""
         if self._passage is not None and self.marker.id is not None:
             part = yield from execute_bookkeeping(self._passage.confirm(part, self.marker.id))
         if self.config.consumer.commands:
@@ -251,40 +282,48 @@ class HandlerTransaction(ABC):
             yield from self._handle_and_commit(part)
 
     def _call_effects_handler(self, delivery: Delivery, *, is_checked: bool) -> Commands[None]:
-        """Runs a handler that has no transaction until ``ctx.begin()``. ``is_checked`` replaces ``_must_not_run``."""
+        """Runs a handler with ``effects=True``, which has no transaction until ``ctx.begin()``, and commits its message. With
+        ``is_checked`` the message is already known to be runnable, and ``_must_not_run`` is skipped."""
         yield Control.FENCE
-        if self._suspect is None and task_of(delivery.message) is not None:  # a suspect's marker counts its crashes
+        # Copies of a Django task must not overlap. A crash suspect is exempt, because waiting would delete its start marker,
+        # which holds its crash count.
+        if self._suspect is None and task_of(delivery.message) is not None:
             marker_id = self.marker.id
             yield from self.marker.wait_for_running_copies(delivery)
             if self._passage is not None and self.marker.id != marker_id:
-                return  # what the gates have allowed has ended with that marker
-            is_checked = False  # a copy may have ended since that check
+                # The gates' permission ended with the old marker, so the message must pass them again.
+                return
+            is_checked = False  # another copy may have finished since that check
+        # Check for a duplicate or a blocked key before the handler runs. Its external calls come before its transaction, and no
+        # rollback undoes them.
         must_not_run = not is_checked and (yield from execute_bookkeeping(self._must_not_run(delivery)))
         if must_not_run or (yield from self._is_out_of_sequence(delivery)):
             yield from self._settle_without_handler(delivery)
             return
         if (yield from execute_bookkeeping(has_missed_deadline(self.config, delivery))):
             skip_run(delivery, EXPIRED)
-            return  # it has another handler now, which runs next
+            return  # the caller's loop runs the substitute handler next
         if self._passage is not None:
             self._passage.admit([delivery])
         entered: list[str | None] = []
 
-        def enter(one: Delivery) -> Commands[None]:
+        def enter(message: Delivery) -> Commands[None]:
             yield Control.FENCE
-            entered.append((yield from execute_bookkeeping(self._begin_for_one_message(one))))
-            if (yield from self._is_out_of_sequence(one)):
+            entered.append((yield from execute_bookkeeping(self._begin_for_one_message(message))))
+            if (yield from self._is_out_of_sequence(message)):
                 raise Superseded
 
         try:
             called = yield from self.calls.call([delivery], enter)
+            # The handler returned without ``ctx.begin()``. Begin the transaction now, because the inbox row and the emitted
+            # events must still be committed.
             if not called.begun:
                 try:
                     yield from enter(delivery)
                 except StoreUnavailable as error:
-                    if (found := verdict_after_effects(error, self.calls.find_silent_side())) is error:
+                    if (ending := verdict_after_effects(error, self.calls.find_silent_side())) is error:
                         raise
-                    raise found from error
+                    raise ending from error
         except Superseded:
             self.discarded_runs.rolled_back("meanwhile its message was settled, or has to wait", is_routine=False)
             yield Control.ROLLBACK
@@ -302,8 +341,9 @@ class HandlerTransaction(ABC):
     def _check_and_commit(self, transaction: str | None, *, last: bool) -> Commands[None]:
         """Checks that this worker may still commit, then commits. An error here cannot be attributed to one message.
 
-        ``transaction`` is None if it has only duplicates. Nothing is checked then: if the answer to a COMMIT was lost, that
-        COMMIT has handled them and deleted the start marker."""
+        ``transaction`` is None if all messages are duplicates. Nothing is checked then: they may be duplicates because the
+        answer to this worker's own earlier COMMIT was lost, and that COMMIT has already deleted the start marker.
+        """
         check = self.inbox.check_commit(self.marker.id, transaction or "", last=last)
         try:
             if transaction is None:
@@ -322,9 +362,10 @@ class HandlerTransaction(ABC):
         except CommitRefused as error:
             raise Unattributed(SwallowedError(str(error))) from error
         except Exception as error:
-            found = verdict_at_commit(error, self.calls.find_silent_side())
-            note_unanswered_commit(self.config, self.discarded_runs.runs, found)
-            raise found from error
+            ending = verdict_at_commit(error, self.calls.find_silent_side())
+            note_unanswered_commit(self.config, self.discarded_runs.runs, ending)
+            raise ending from error
+        # The commit check has deleted the start marker in the same transaction.
         if last and transaction is not None:
             self.marker.id = None
 
@@ -358,7 +399,8 @@ class HandlerTransaction(ABC):
 
     def _record_success(self, deliveries: Sequence[Delivery], writes: Any) -> None:
         handler = deliveries[0].handler
-        is_ignored = handler is not None and handler.skips_run and not handler.event.command  # a command has got an answer
+        # A skipped command counts as processed, because it has been answered.
+        is_ignored = handler is not None and handler.skips_run and not handler.event.command
         writes.outcomes += zip(deliveries, _IGNORED if is_ignored else _PROCESSED)  # noqa: B905 - it is endless
 
     @abstractmethod
@@ -371,7 +413,8 @@ class HandlerTransaction(ABC):
 
     @abstractmethod
     def _must_not_run(self, delivery: Delivery) -> Commands[bool]:
-        """Returns whether the message is settled already, or has to wait. No transaction is open."""
+        """Returns whether the message is already settled or has to wait, so that its handler must not run. No transaction is
+        open."""
 
     @abstractmethod
     def _begin_for_one_message(self, delivery: Delivery) -> Commands[str | None]:

@@ -1,9 +1,10 @@
 """Decides what a handler's run, or an error at the end of a transaction, means for that transaction.
 
-Four verdicts end it without a commit. After ``HandlerFailed`` the error is charged to the call's message, or, if it had
-several, each of them gets a call of its own. After ``Contended`` the transaction runs again, in smaller parts; after
-``PipelineFailed``, without a pipeline. After ``Unattributed`` its messages run one by one, which shows the one to blame.
-``StoreUnavailable`` means that the database itself has failed, ``Released`` that this worker must not go on.
+Four verdicts end the transaction without a commit. After ``HandlerFailed`` the error is charged to the call's message, or, if
+the call had several, each of them gets a call of its own. After ``Contended`` the transaction runs again in smaller parts, and
+after ``PipelineFailed`` without a pipeline. After ``UnattributedFailure`` its messages run one by one, which shows the one that
+is at fault. ``StoreUnavailable`` means that the database itself has failed, and ``Released`` that this worker must not
+continue.
 """
 
 from __future__ import annotations
@@ -59,23 +60,25 @@ _TOO_SLOW = ("25P03", "25P04", "57P05")
 
 
 class Silence(enum.Enum):
-    """Says which side of the connection has stood still for half a lease or more during a transaction."""
+    """Says which side of the connection, this process or the database, was unresponsive for half a lease or more during a
+    transaction."""
 
     NONE = "none"
     PROCESS = "process"
     """This process was frozen, or a coroutine blocked its event loop for longer than ``timeout_s``."""
     COMPUTING = "computing"
-    """A handler of this process did not release the interpreter's lock, within its ``timeout_s``."""
+    """A handler of this process held the GIL, but stayed within its ``timeout_s``."""
     DATABASE = "database"
     """The database did not answer while this process was running."""
 
 
 class NotCommitted(Exception):
-    """Ends a transaction without a commit. ``deliveries`` are the messages of a call that failed; ``early`` means that no
-    handler had run yet."""
+    """The base class of the exceptions that end a handler transaction without a commit. ``deliveries`` are the messages of the
+    call that failed, and ``early`` means that no handler had run yet."""
 
     def __init__(self, error: BaseException, deliveries: Sequence[Delivery] = (), *, early: bool = False) -> None:
-        # A handler's text may be huge, or fail to be read. An early error is the database's, and ``ctx.begin()`` raises it.
+        # Use only the class name of a handler's error, whose text may be huge or may raise when it is read. An early error
+        # comes from the database, and ``ctx.begin()`` raises it, so its text is kept.
         super().__init__(str(error) if early else type(error).__name__)
         self.error = error
         self.deliveries = deliveries
@@ -90,7 +93,8 @@ class HandlerFailed(NotCommitted):
 
 
 class Contended(NotCommitted):
-    """The transaction lost against another one. It must run again, and no failed run is counted."""
+    """The transaction lost a lock conflict or a deadlock against another one. It must run again, and no failed attempt is
+    counted."""
 
 
 class PipelineFailed(NotCommitted):
@@ -98,7 +102,7 @@ class PipelineFailed(NotCommitted):
 
 
 class Unattributed(NotCommitted):
-    """The transaction failed as a whole, at its end. It is not known yet which of its messages is to blame."""
+    """The transaction failed as a whole, at its end. It is not known yet which of its messages is at fault."""
 
 
 def verdict(
@@ -113,12 +117,16 @@ def verdict(
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
     error = run.error
     failed = partial(HandlerFailed, deliveries=deliveries)
+    # These signals come from the worker itself and have only passed through the handler.
     if isinstance(error, Superseded | Released | Contended):
         return error
-    if (own := _find_self_inflicted_disconnect(run)) is not None:
-        error = own
-    elif isinstance(error, StoreUnavailable) and (run.stopped or not run.usable):  # else it is about another connection
+    if (self_inflicted := _find_self_inflicted_disconnect(run)) is not None:
+        error = self_inflicted
+    elif isinstance(error, StoreUnavailable) and (run.stopped or not run.usable):
+        # If the worker's connection still works and ``ctx`` did not raise this, the error is about some other connection, and
+        # counts as an ordinary failure.
         return error
+    # With pipelined writes, an error may belong to an earlier message's statement, so no message is charged.
     if pipelined and run.usable and not run.needs_no_rollback:
         if run.contended is not None:
             return Contended(run.contended)
@@ -127,7 +135,7 @@ def verdict(
         return failed(error if isinstance(error, HandlerEndedTransaction) else _build_ended_by_handler_error(error))
     if isinstance(error, ExtraConnectionFailed):
         return error
-    error = own or _find_hidden_cause(run) or error
+    error = self_inflicted or _find_hidden_cause(run) or error
     fault = fault_within(error) if error is not None else None
     if not run.usable:
         if fault is StoreFault.TIMED_OUT:
@@ -138,19 +146,27 @@ def verdict(
             else failed(error)
         )
     if run.contended is not None and together:
-        return Contended(run.contended)  # the worker has set a batch's short lock timeout, so a handler must not act on it
+        # A transaction with several messages has a short lock timeout that the worker has set. Repeat it even if the handler
+        # caught the error, because the handler must not act on a timeout that it did not ask for.
+        return Contended(run.contended)
     if run.rolled_back and (error is None or _is_already_failed_error(error)):
         return failed(_build_went_on_after_rollback_error(error))
     if error is not None:
+        # Only a conflict on the worker's own connection is repeated for free. One in another database is an ordinary failure.
         if fault is StoreFault.CONTENTION and (run.contended is not None or run.transaction is TransactionIs.FAILED):
             return Contended(error)
         if fault is StoreFault.TIMED_OUT and run.transaction is TransactionIs.FAILED:
             return _judge_database_timeout(error, silence, failed)
-        full = any(one is run.raised and is_full(one) for one in within(error))  # a savepoint leaves the transaction open
+        # After a savepoint was rolled back, the transaction is open although the database is full. So check whether the error
+        # came from the worker's connection.
+        full = any(cause is run.raised and is_full(cause) for cause in within(error))
         if run.begun and (full or (cannot_work(error) and run.transaction is not TransactionIs.OPEN)):
-            # A fault of another database would leave the transaction open.
+            # The error came from the worker's own database, because a fault of another database would have left the transaction
+            # open. That is an outage, which uses no retry.
             return caused(StoreUnavailable(f"the database cannot do its work: {_describe_driver_error(error)}"), error)
         return failed(error)
+    # The handler returned normally, but may have caught an error that failed or ended the transaction. Its writes are lost
+    # then, so the message must not count as processed.
     if run.begun and run.transaction is TransactionIs.FAILED:
         return failed(
             SwallowedError(
@@ -164,8 +180,8 @@ def verdict(
 
 
 def _find_self_inflicted_disconnect(run: HandlerResult) -> BaseException | None:
-    """Returns how the run has lost its connection by itself, if what follows looks like an outage. An outage costs no attempt,
-    so such a run would be repeated for ever."""
+    """Returns the real error if the run has lost its connection through its own fault, but the result looks like an outage.
+    Otherwise returns None. An outage uses no retry, so such a run would be repeated forever."""
     error = run.error
     raised = run.raised
     if run.usable or raised is None or isinstance(error, HandlerTimeout):
@@ -191,8 +207,9 @@ def _find_self_inflicted_disconnect(run: HandlerResult) -> BaseException | None:
 
 
 def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
-    """Returns what has ended the connection or failed the transaction, if that was no mistake of the handler, and the run's
-    own error hides it: the handler has caught it, or its clean-up has failed next."""
+    """Returns the database error that ended the connection or failed the transaction, if the run's own error hides it: the
+    handler has caught it, or the handler's cleanup failed afterwards. Returns None if there is none, or if it was an ordinary
+    mistake of the handler."""
     error = run.error
     raised = run.raised
     if raised is None or isinstance(error, HandlerTimeout):
@@ -216,7 +233,8 @@ def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
 
 
 def verdict_at_end(error: BaseException, silence: Silence) -> BaseException:
-    """Returns what an error of the worker's own statements means after handlers have run. Any of them may have caused it."""
+    """Returns the exception that ends the transaction when one of the worker's own statements fails after handlers have run.
+    Any of those handlers may have caused the error."""
     fault = fault_of(error)
     if fault is StoreFault.CONTENTION:
         return Contended(error)
@@ -230,8 +248,9 @@ def verdict_at_end(error: BaseException, silence: Silence) -> BaseException:
 
 
 def verdict_after_effects(error: StoreUnavailable, silence: Silence) -> BaseException:
-    """Returns what it means that no transaction can begin after a handler has returned without ``ctx.begin()``. If the server
-    has ended the session for being idle meanwhile, it would do so in every run."""
+    """Returns the exception to raise when no transaction can be begun after a handler has returned without ``ctx.begin()``. If
+    the server ended the session for being idle during the run, it would do so in every run, so that is treated as a timeout
+    instead of an outage."""
     cause = error.__cause__
     return (
         _judge_database_timeout(cause, silence, Unattributed)
@@ -241,50 +260,57 @@ def verdict_after_effects(error: StoreUnavailable, silence: Silence) -> BaseExce
 
 
 def verdict_at_commit(error: BaseException, silence: Silence) -> BaseException:
-    """Returns what an error of COMMIT means. It is a timeout if it was given up while the database answered others: a deferred
-    trigger that is slow and then fails would otherwise run for ever."""
+    """Returns the exception that ends the transaction when COMMIT fails. A COMMIT that was given up while the database still
+    answered other connections counts as a timeout. Otherwise a deferred trigger that is slow and then fails would be repeated
+    forever."""
     if isinstance(error.__cause__, NoAnswer) and silence is Silence.NONE:
         return Unattributed(caused(HandlerTimeout(f"COMMIT took too long: {_describe_driver_error(error)}"), error))
     return verdict_at_end(error, silence)
 
 
 def is_cut_off(run: HandlerResult, silence: Silence) -> bool:
-    """Returns whether the run has lost its connection while it cancelled a statement, which a silent database may have
-    caused. Nobody may have noticed that silence yet."""
+    """Returns whether the run lost its connection while it was cancelling a statement. An unresponsive database may have caused
+    that, even if nobody has noticed it yet."""
     is_lost = not run.usable and isinstance(run.raised, CancelledError)
     return is_lost and silence is not Silence.PROCESS and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
 
 
 def may_be_excused(error: BaseException, silence: Silence) -> bool:
-    """Returns whether the database or the network may have caused a timeout: the database was silent, one connection got no
-    answer, or the server's backstop has struck although this process was running, as it does when its clock jumps forward.
-    Also true if the transaction was ended while a handler computed. An excused run is repeated at once, so never one that
-    is stuck."""
+    """Returns whether a timeout may have been caused by the database or the network, and so need not use a retry.
+
+    That is so if the database was unresponsive, if one connection got no answer, or if the server's idle timeout struck
+    although this process was running, as happens when the server's clock jumps forward. It is also so if the transaction was
+    ended while a handler held the GIL. An excused run is repeated at once, so a stuck run is never excused.
+    """
     if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck) or silence is Silence.PROCESS:
         return False
     if silence is Silence.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
         return True
-    return silence is Silence.DATABASE or any(isinstance(one, NoAnswer) or sqlstate_of(one) == "25P03" for one in within(error))
+    return silence is Silence.DATABASE or any(
+        isinstance(cause, NoAnswer) or sqlstate_of(cause) == "25P03" for cause in within(error)
+    )
 
 
 def _judge_lost_connection(
     error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
-    """Takes a lost connection for an outage, unless this process was frozen: others have then ended its session, and a
-    handler that always freezes it would run for ever."""
-    was_ended = error is None or all(sqlstate_of(one) in _SESSION_ENDED for one in within(error))
+    """Returns the exception for a lost connection. That is normally an outage. If this process was frozen, other processes have
+    ended its session, and it counts as a timeout: a handler that always freezes the process would otherwise be repeated
+    forever."""
+    was_ended = error is None or all(sqlstate_of(cause) in _SESSION_ENDED for cause in within(error))
     if silence is Silence.PROCESS and was_ended:
         return blame(caused(HandlerTimeout("this process stood still, so its transaction was ended"), error))
     if silence is Silence.COMPUTING and was_ended:
-        said = "the transaction was ended while a handler of this process held the interpreter's lock"
-        return blame(caused(HandlerTimeout(said), caused(StoreUnavailable(_describe_driver_error(error)), error)))
+        text = "the transaction was ended while a handler of this process held the interpreter's lock"
+        return blame(caused(HandlerTimeout(text), caused(StoreUnavailable(_describe_driver_error(error)), error)))
     return caused(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
 
 
 def _judge_database_timeout(
     error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
-    """Blames the handler for a statement or transaction that the server found too slow, unless this process was cut off."""
+    """Returns the exception for a statement or transaction that the server ended for being too slow. It counts as the handler's
+    timeout, or as an outage if this process was cut off from the database."""
     if silence is Silence.DATABASE:
         return caused(
             StoreUnavailable(f"the database did not hear this process in time: {_describe_driver_error(error)}"), error
@@ -293,12 +319,18 @@ def _judge_database_timeout(
 
 
 def _describe_driver_error(error: BaseException | None) -> str:
-    """Returns the driver's words. The errors that handlers raise from it may quote a message."""
-    found = None if error is None else next((one for one in within(error) if fault_of(one) is not None), None)
-    return "its connection is closed" if found is None else describe_error(getattr(found, "orig", None) or found)
+    """Describes the database driver's error within ``error``. The errors that handlers raise from it are left out, because they
+    may quote a message."""
+    driver_error = None if error is None else next((cause for cause in within(error) if fault_of(cause) is not None), None)
+    return (
+        "its connection is closed"
+        if driver_error is None
+        else describe_error(getattr(driver_error, "orig", None) or driver_error)
+    )
 
 
 def caused(made: E, cause: BaseException | None) -> E:
+    """Sets ``cause`` as the ``__cause__`` of an exception, and returns that exception."""
     made.__cause__ = cause
     return made
 

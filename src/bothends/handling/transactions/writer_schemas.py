@@ -22,14 +22,15 @@ _log = logs.get("worker")
 
 
 def without_schema(record: Record) -> Record:
-    """Removes a schema that came from the broker. Only the registry's are trusted: with a schema of the sender's choice, a
-    few bytes can decode to a list that fills the memory."""
+    """Returns the record without a schema header that came from the broker. Only schemas from the registry are trusted: with a
+    schema of the sender's choice, a few bytes can decode to a list that fills the memory."""
     return replace(record, headers=[header for header in record.headers if header[0] != SCHEMA])
 
 
 def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> Commands[None]:
-    """Decodes the messages that lacked their schema. It becomes a header of the record, so a parked message or dead letter
-    needs the registry no more. Raises RegistryError in an outage; the thread then tries again."""
+    """Fetches the missing writer schemas from the registry, and decodes the messages that lacked them. The schema is added to
+    the record as a header, so a parked message or dead letter no longer needs the registry. Raises RegistryError in an outage,
+    after which the slot tries again."""
     for delivery in deliveries:
         needed = delivery.problem
         message = delivery.message

@@ -20,7 +20,8 @@ STORE_IDLE_S = 5.0
 
 
 class WalReader:
-    """Reads one replication stream. Methods raise FencedOff and the errors of the replication connection."""
+    """Reads events from one PostgreSQL replication stream and passes them to the pipeline. Methods raise RelayFencedOff and the
+    errors of the replication connection."""
 
     def __init__(
         self,
@@ -70,25 +71,27 @@ class WalReader:
             self.store_position(now)
 
     def store_position(self, now: float) -> None:
-        """Stores the position up to which everything is done, tells it to the server, and writes the next marker."""
+        """Stores the log position up to which all events are settled, reports it to the server, and writes the next marker into
+        the log."""
         pipeline = self._pipeline
         position = max(pipeline.log_position, self.position)
         if not pipeline.window and not pipeline.log_pages_to_resend:
             position = max(position, self._decoder.position)  # everything read so far is done
         marker = None
         if not self._decoder.markers and not self._steps.messages:
-            marker = uuid.uuid4().hex  # unique, so that an older marker that is still to come is not taken for it
+            # Each marker is unique, so that an older marker that has yet to arrive is not mistaken for this one.
+            marker = uuid.uuid4().hex
         published = pipeline.log_published_count
         pipeline.hooks.before_settling()
-        found = pipeline.run(
+        stored = pipeline.run(
             self._steps.store(pipeline.me, position, pipeline.log_cursor, published, marker, under=self._publication_id)
         )
-        if not found.mine:
+        if not stored.mine:
             raise FencedOff
-        if not found.done:
+        if not stored.done:
             raise LogUnreadable("the publication was changed while it was read")
         if marker is not None:
-            self._decoder.markers[marker.encode()] = found.cursor
+            self._decoder.markers[marker.encode()] = stored.cursor
         pipeline.log_published_count = 0
         pipeline.log_cursor = None
         self._next_store_at = now + (STORE_BUSY_S if pipeline.window or published else STORE_IDLE_S)
@@ -101,9 +104,9 @@ class WalReader:
         self._decoder.reply = False
 
     def spill_page_to_table(self) -> None:
-        """Moves one page of messages from the log into the outbox table, where polling finds them. Used while the broker
-        is away, so that the log does not grow. Messages whose key has held rows are held behind these. No batch may be
-        in flight."""
+        """Moves one page of messages from the log into the outbox table, where polling finds them. Used while the broker is
+        unavailable, so that the log does not grow. A message whose key has held rows is held behind them. No batch may be in
+        flight."""
         pipeline = self._pipeline
         page = pipeline.log_pages_to_resend.popleft() if pipeline.log_pages_to_resend else self._read_page()
         if page is None:

@@ -37,11 +37,12 @@ T = TypeVar("T")
 _log = logs.get("relay")
 
 WATCH_S = 5.0
-"""Seconds between two checks of how much log a slot retains that no relay uses."""
+"""Seconds between two checks of how much log an unused replication slot retains."""
 BUDGET_S = 2.0
 """Seconds between two checks of how much log the leader's slot retains."""
 BUDGET_PAUSE_S = 30.0
-"""Seconds of polling after a slot was dropped because it retained too much log, and until the next try if it could not be."""
+"""Seconds of polling after a slot was dropped for retaining too much log. Also the delay before the next try if dropping it
+failed."""
 CLAIM_S = 15.0
 """Seconds to wait until the other relays have given up their lanes, which they do when their pages are done."""
 TAKE_OVER_S = 5.0
@@ -56,18 +57,24 @@ _WAIT_MAX_S = 0.05
 
 
 class Phase(enum.Enum):
+    """The stages that a relay goes through when it switches from polling the table to streaming the write-ahead log."""
+
     POLLING = "polling"
     CREATING = "creating"
     """The server is making a slot. Polling goes on."""
     CLAIMING = "claiming"
-    """The slot exists. The relay waits for all lanes and, if the slot is new, until polling has reached its beginning."""
+    """The slot exists. The relay waits until it owns all lanes and, if the slot is new, until polling has caught up with the
+    slot's start."""
     STARTING = "starting"
     STREAMING = "streaming"
 
 
 class WalSource(TableSource):
-    """Reads the log, and polls the table whenever the log cannot be read. With ``relay_source="message"`` it does both at the
-    same time: events exist only in the log then, so what a slot loses is lost, and is reported."""
+    """Reads events from the write-ahead log, and polls the outbox table whenever the log cannot be read.
+
+    With ``relay_source="message"`` it does both at the same time. Events then exist only in the log, so events that a
+    replication slot loses are gone, and are reported as lost.
+    """
 
     def __init__(
         self, pipeline: Pipeline, replicate: Callable[[], Replication], observe: Observe, *, pooled: bool = False
@@ -93,13 +100,15 @@ class WalSource(TableSource):
         self._reader: WalReader | None = None
         self._near_budget = False
         self._slot_snapshot: Snapshot | None = None
-        """The seam: the snapshot at which a new slot begins. What had committed before it must be polled."""
+        """The snapshot at which a new slot begins. Events that committed before it are not in the stream, and must be
+        polled."""
         self._lost_range: tuple[int, str] | None = None
         """The position after which messages are lost, and why. It is recorded once there is a new slot."""
         self._publication_id = ""
         """Identifies the publication as it was when the slot was made."""
         self._recreate_reason = ""
-        """Why the existing slot must be made anew although it stands where reading stopped; empty if it need not."""
+        """Why the existing slot must be recreated although it is at the position where reading stopped. Empty if it can be
+        resumed."""
         self._position = 0
         """The stored position. The server may delete the log before it."""
         self._failures = 0
@@ -110,7 +119,7 @@ class WalSource(TableSource):
         self._announced_slot = ""
         """What other relays read in ``relay_log``: whether this relay is ready to read the log, and its slot."""
         self._relays_at_last_election: Sequence[tuple[int, str]] | None = None
-        """The other relays when this one, while it read the log, last looked at ``relay_log``."""
+        """The other relays at the time when this relay, while streaming, last read ``relay_log``."""
 
     # State
 
@@ -142,19 +151,22 @@ class WalSource(TableSource):
         timeout_s = _WAIT_MIN_S if pipeline.pending_count() else min(_WAIT_MAX_S, max(0.0, until - time.monotonic()))
         if not self.is_streaming and not self.is_polling_suspended:
             timeout_s = min(timeout_s, max(0.0, self.next_fetch_at - time.monotonic()))
-        # While lanes are claimed the connection is not read: a closed one would end every wait at once.
-        also = [] if self.phase is Phase.CLAIMING else [self._connection]
-        if self._call_or_fall_back(lambda: wake_up.wait(timeout_s, also)) and not self.is_streaming:
+        # The connection is not read while lanes are being claimed. If it were watched and the server closed it, every wait
+        # would end at once.
+        connections = [] if self.phase is Phase.CLAIMING else [self._connection]
+        if self._call_or_fall_back(lambda: wake_up.wait(timeout_s, connections)) and not self.is_streaming:
             self.request_fetch()
         return True
 
     # Each renewal
 
     def before_renewal(self, now: float) -> None:
-        """Also becomes the leader if there is none, else finds out what the leader does."""
+        """Stores idle cursors, and becomes the leader if there is none, or else reads what the leader does. The leader also
+        enforces the WAL budget and sends feedback to the server."""
         if not self.is_polling_suspended:
             super().before_renewal(now)
-        # The leader stays the leader while it is registered, and what a relay wants never changes.
+        # While streaming, skip the election unless the set of relays has changed: a leader stays the leader as long as it is
+        # registered, and a relay's configured source never changes.
         if (
             not self.is_streaming
             or self._relays_at_last_election != self.other_relays
@@ -171,7 +183,7 @@ class WalSource(TableSource):
     def _elect_leader(self, now: float) -> None:
         leader = self._run(self._steps.reader(self._compatible_sources))
         if leader.relay is None and self._run(self._steps.take(self._me)):
-            # Again, since an unused slot may have been dropped meanwhile.
+            # Read the row again, because an unused slot may have been dropped in the meantime.
             leader = self._run(self._steps.reader(self._compatible_sources))
             self._announced_ready = leader.ready
             self._announced_slot = leader.slot
@@ -231,9 +243,10 @@ class WalSource(TableSource):
                 self._failures = 0
 
     def _call_or_fall_back(self, action: Callable[[], T]) -> T | None:
-        """Returns what ``action`` returns. If the log cannot be read, handles that error and returns None.
+        """Calls ``action`` and returns its result. If the log cannot be read, handles the error, usually by falling back to
+        polling, and returns None.
 
-        The relay then goes on with its batches in flight, so ``action`` must neither settle nor drop these.
+        The relay then continues with its batches in flight, so ``action`` must neither settle nor drop them.
         """
         try:
             return action()
@@ -313,28 +326,29 @@ class WalSource(TableSource):
             self._permanent_slot_name = self._run(slots.name())
         self._slot = self._permanent_slot_name if self._has_permanent_slot else f"{self._permanent_slot_name}_{self._me}"
         facts = self._run(slots.facts(self._slot, self._compatible_sources))
-        todo = plan(facts._replace(may_replicate=True), keeps=self._has_permanent_slot, messages=self._reads_messages)
-        if todo.action != "poll" and (self._pooled or not facts.may_replicate):
+        slot_plan = plan(facts._replace(may_replicate=True), keeps=self._has_permanent_slot, messages=self._reads_messages)
+        if slot_plan.action != "poll" and (self._pooled or not facts.may_replicate):
             try:
-                # Managed servers give the right by a role instead, as RDS by rds_replication. Some poolers pass it on.
+                # Try to connect anyway. Managed servers grant replication through a role, such as rds_replication on RDS, and
+                # some poolers pass replication connections through.
                 self._replicate().close()
             except ReplicationFailed as refused:
-                todo = plan(facts, keeps=self._has_permanent_slot, messages=self._reads_messages)
+                slot_plan = plan(facts, keeps=self._has_permanent_slot, messages=self._reads_messages)
                 if self._pooled:
-                    todo = Plan("poll", f"{POOLED}: {' '.join(str(refused).split())}")
-                _log.debug("log_not_read", reason=todo.reason, error=refused)
-        if todo.action == "resume" and self._recreate_reason:
-            todo = todo._replace(action="recreate", reason=self._recreate_reason)
+                    slot_plan = Plan("poll", f"{POOLED}: {' '.join(str(refused).split())}")
+                _log.debug("log_not_read", reason=slot_plan.reason, error=refused)
+        if slot_plan.action == "resume" and self._recreate_reason:
+            slot_plan = slot_plan._replace(action="recreate", reason=self._recreate_reason)
         self._claimed_at = now
-        if todo.action == "poll":
-            self._fall_back_to_polling(todo.reason)
+        if slot_plan.action == "poll":
+            self._fall_back_to_polling(slot_plan.reason)
             return
-        if todo.action == "resume":
-            self._resume_slot(facts, todo)
+        if slot_plan.action == "resume":
+            self._resume_slot(facts, slot_plan)
         else:
-            self._create_slot(facts, todo)
+            self._create_slot(facts, slot_plan)
 
-    def _resume_slot(self, facts: Facts, todo: Plan) -> None:
+    def _resume_slot(self, facts: Facts, slot_plan: Plan) -> None:
         slots = self._steps.slots
         assert facts.slot is not None
         if self._reads_messages:
@@ -342,18 +356,18 @@ class WalSource(TableSource):
                 self._run(slots.publish())
             except ConfigError as error:  # PostgreSQL 18 and later can do without a publication
                 _log.warning("publication_missing", error=error)
-        if todo.reason and facts.position is not None:
+        if slot_plan.reason and facts.position is not None:
             after = facts.position
             until = facts.slot.confirmed
             _log.error(
                 "events_lost",
                 slot=self._slot,
-                reason=todo.reason,
+                reason=slot_plan.reason,
                 after=lsn_text(after),
                 until=lsn_text(until),
                 effect="events added between these positions of the log and not yet published are lost",
             )
-            self._run(self._steps.record_loss(self._slot, after, until, todo.reason))
+            self._run(self._steps.record_loss(self._slot, after, until, slot_plan.reason))
         done = 0 if facts.ahead else facts.position or 0
         self._position = max(done, facts.slot.confirmed)
         self._slot_snapshot = None
@@ -362,11 +376,11 @@ class WalSource(TableSource):
         self.fallback_reason = TAKES_OVER
         self._announce_readiness(True)
 
-    def _create_slot(self, facts: Facts, todo: Plan) -> None:
-        """Lets the server make a slot, after dropping one that cannot be used."""
+    def _create_slot(self, facts: Facts, slot_plan: Plan) -> None:
+        """Asks the server to create a replication slot, after dropping an existing one that cannot be used."""
         slots = self._steps.slots
         if facts.position is not None and self._reads_messages:
-            self._lost_range = (facts.position, todo.reason or "there was no slot")
+            self._lost_range = (facts.position, slot_plan.reason or "there was no slot")
             _log.error(
                 "events_lost",
                 slot=self._slot,
@@ -374,8 +388,8 @@ class WalSource(TableSource):
                 after=lsn_text(facts.position),
                 effect="events added after this position of the log and not yet published are lost; a new slot is made",
             )
-        if todo.action == "recreate":
-            _log.warning("slot_recreated", slot=self._slot, reason=todo.reason)
+        if slot_plan.action == "recreate":
+            _log.warning("slot_recreated", slot=self._slot, reason=slot_plan.reason)
             self._run(slots.free(self._slot))
             self._run(slots.drop(self._slot))
         try:
@@ -383,16 +397,17 @@ class WalSource(TableSource):
         except ConfigError as error:
             self._fall_back_to_polling(str(error))
             return
-        under = self._run(slots.published())
-        if under is None:
+        publication_id = self._run(slots.published())
+        if publication_id is None:
             self._fall_back_to_polling(
                 f"the publication {slots.publication} does not publish the outbox's inserts by its root table: drop it, "
                 "and a new one is made. Or a child table of the outbox is unlogged: set it to logged"
             )
             return
-        self._publication_id = under
+        self._publication_id = publication_id
         self._recreate_reason = ""
-        # First, so that other relays know a slot that this one leaves just when it is ready.
+        # Announce the slot's name before creating it. If this relay died just as the slot became ready, the other relays would
+        # otherwise not know that it exists.
         self._announce_readiness(self._announced_ready)
         self._connection = self._replicate()
         self._connection.create(self._slot, keeps=self._has_permanent_slot)
@@ -401,18 +416,18 @@ class WalSource(TableSource):
 
     def _poll_slot_creation(self, now: float) -> None:
         assert self._connection is not None
-        made = self._connection.answer()
-        if made is None:
+        answer = self._connection.answer()
+        if answer is None:
             return
-        lsn = str(made[-2][1])
-        (snapshot,) = made[-1]
+        lsn = str(answer[-2][1])
+        (snapshot,) = answer[-1]
         high, low = lsn.split("/")
         self._position = (int(high, 16) << 32) + int(low, 16)
         self._slot_snapshot = None if self._reads_messages else Snapshot.parse(str(snapshot))
         if self._lost_range is not None:
-            after, why = self._lost_range
+            after, reason = self._lost_range
             self._lost_range = None
-            self._run(self._steps.record_loss(self._slot, after, self._position, why))
+            self._run(self._steps.record_loss(self._slot, after, self._position, reason))
         self.phase = Phase.CLAIMING
         self._claimed_at = now
         self.fallback_reason = SEAM
@@ -436,7 +451,7 @@ class WalSource(TableSource):
         if not self._reads_messages and any(batch.kind in ("stream", "log") for batch in self._pipeline.window):
             return  # held and delayed events may stay in flight
         if self._slot_snapshot is not None or self._reads_messages:
-            # From here on the stored position is a promise: every event before it is done.
+            # From here on, the stored position guarantees that every event before it has been settled.
             stored: Stored = self._run(self._steps.store(self._me, self._position, None, 0, None, under=self._publication_id))
             if not stored.mine:
                 raise FencedOff
@@ -469,8 +484,9 @@ class WalSource(TableSource):
         return (not self.is_polling_suspended and super().fetch_and_send_page(now)) or more
 
     def _enforce_wal_budget(self, now: float, slot: str) -> None:
-        """Drops a slot that retains more log than the budget allows. A slot of messages is never dropped, since its
-        events are in no table: from half of the budget on they are moved into the table while the broker is away."""
+        """Drops a replication slot that retains more log than the budget allows. With ``relay_source="message"`` the slot is
+        never dropped, because its events are in no table. Once half of the budget is used, they are instead moved into the
+        table while the broker is unavailable."""
         if not slot or now < self._next_budget_check_at:
             return
         self._next_budget_check_at = now + BUDGET_S
@@ -510,7 +526,8 @@ class WalSource(TableSource):
 
 
 def drop_slot_over_budget(run: Run, slots: SlotSteps, slot: str, retained: int) -> bool:
-    """Drops a slot whose events are in the outbox table too. Returns False if the server refuses."""
+    """Drops a replication slot that retains too much log. Its events must also be in the outbox table. Returns False if the
+    server refuses."""
     _log.error(
         "slot_over_budget",
         slot=slot,
@@ -535,8 +552,9 @@ def drop_slot_over_budget(run: Run, slots: SlotSteps, slot: str, retained: int) 
 
 
 class UnusedSlotWatch:
-    """Watches a slot that is on record although no live relay uses it. Its events are in the outbox table too, so it can
-    be dropped. The slot of ``relay_source="message"`` must never be dropped here, since its events are nowhere else."""
+    """Drops a recorded replication slot that no live relay uses, once it retains too much log. That is safe because its events
+    are also in the outbox table. The slot of ``relay_source="message"`` must never be dropped here, because its events exist
+    nowhere else."""
 
     def __init__(self, steps: RelaySteps, run: Run, budget_mb: int) -> None:
         self._steps = steps.log(messages=False)
